@@ -115,6 +115,14 @@ spec:
                 enabled: false
                 defaultPolicy: deny
                 anonymous: CatalogRead
+              mesh:
+                enabled: false
+                plaintext: Allowed
+                cni:
+                  enabled: true
+                  binaryDirectory: /opt/cni/bin
+                  configurationDirectory: /etc/cni/net.d
+                envoyImage: docker.io/envoyproxy/envoy:distroless-v1.40.2
               update:
                 strategy: Unsupervised
               disruption:
@@ -662,6 +670,55 @@ spec:
                 - warn
                 - error
                 type: string
+              mesh:
+                default:
+                  enabled: false
+                  plaintext: Allowed
+                  cni:
+                    enabled: true
+                    binaryDirectory: /opt/cni/bin
+                    configurationDirectory: /etc/cni/net.d
+                  envoyImage: docker.io/envoyproxy/envoy:distroless-v1.40.2
+                description: Service mesh for pods.
+                properties:
+                  cni:
+                    default:
+                      enabled: true
+                      binaryDirectory: /opt/cni/bin
+                      configurationDirectory: /etc/cni/net.d
+                    description: Network plugin for the nodes, chained after the existing ones.
+                    properties:
+                      binaryDirectory:
+                        default: /opt/cni/bin
+                        description: Directory of the nodes with the programs of network plugins.
+                        type: string
+                      configurationDirectory:
+                        default: /etc/cni/net.d
+                        description: Directory of the nodes with the configuration of network plugins.
+                        type: string
+                      enabled:
+                        default: true
+                        description: Installs the plugin. Without it, pods join the mesh a second or two after their start.
+                        type: boolean
+                    type: object
+                  enabled:
+                    default: false
+                    description: |-
+                      Connects the pods in all namespaces with the label `concord.dev/mesh=enabled` with mutual TLS, and enforces
+                      intentions. Runs a privileged pod on each node.
+                    type: boolean
+                  envoyImage:
+                    default: docker.io/envoyproxy/envoy:distroless-v1.40.2
+                    description: 'Container image of Envoy, for pods with the annotation `concord.dev/proxy: envoy`.'
+                    type: string
+                  plaintext:
+                    default: Allowed
+                    description: Connections to these pods from outside of the mesh. They are not encrypted and not checked.
+                    enum:
+                    - Allowed
+                    - Refused
+                    type: string
+                type: object
               metrics:
                 default:
                   monitor: Auto
@@ -1110,6 +1167,8 @@ spec:
               rule: self.datacenter == oldSelf.datacenter
             - message: 'spec.tls.http needs certificates: set spec.tls.mode'
               rule: self.tls.mode != 'None' || self.tls.http == 'Plain'
+            - message: 'spec.mesh needs the client agents: set spec.client.enabled'
+              rule: '!self.mesh.enabled || self.client.enabled'
             - message: spec.federation.primaryDatacenter must be another one than spec.datacenter
               rule: '!has(self.federation.primaryDatacenter) || self.federation.primaryDatacenter != self.datacenter'
             - message: 'the gossip key is that of spec.federation.primaryDatacenter: spec.gossip.secretRef and spec.gossip.rotationInterval belong there'
@@ -1247,6 +1306,37 @@ spec:
                 description: Pod of the leader. Absent if there is no leader.
                 nullable: true
                 type: string
+              mesh:
+                description: Service mesh, if it is enabled.
+                nullable: true
+                properties:
+                  outsideCallers:
+                    default: []
+                    description: The callers with the most connections.
+                    items:
+                      description: Caller from outside of the mesh.
+                      properties:
+                        connections:
+                          default: 0
+                          description: Number of new connections in the last hour.
+                          format: int64
+                          type: integer
+                        service:
+                          default: ''
+                          description: Called service.
+                          type: string
+                        source:
+                          default: ''
+                          description: Namespace and name of the pod, or address of another caller.
+                          type: string
+                      type: object
+                    type: array
+                  outsideCallersCount:
+                    default: 0
+                    description: Number of callers from outside of the mesh in the last hour. If it is 0, `spec.mesh.plaintext` can be `Refused`.
+                    format: int64
+                    type: integer
+                type: object
               observedGeneration:
                 default: 0
                 description: Generation of the spec that this status describes.
@@ -2928,10 +3018,11 @@ spec:
             description: Intention between two services.
             properties:
               action:
-                description: Action of the intention.
+                description: Action of an intention.
                 enum:
                 - allow
                 - deny
+                nullable: true
                 type: string
               care:
                 default:
@@ -3003,17 +3094,94 @@ spec:
                 description: Name of the destination service, or `*` for all.
                 minLength: 1
                 type: string
+              dryRun:
+                default: false
+                description: 'Denies nothing: proxies only count and log what the intention would change. Cannot be set for an intention that is enforced.'
+                type: boolean
+              permissions:
+                default: []
+                description: |-
+                  Rules for HTTP requests, instead of an action. The first one that matches a request decides. They need Envoy in front of
+                  the destination, whose protocol must be HTTP.
+                items:
+                  description: Rule for HTTP requests.
+                  properties:
+                    action:
+                      description: Action for requests that match.
+                      enum:
+                      - allow
+                      - deny
+                      type: string
+                    http:
+                      default:
+                        methods: []
+                        headers: []
+                      description: Requests that match. All requests by default.
+                      properties:
+                        headers:
+                          default: []
+                          description: Headers.
+                          items:
+                            description: Condition for a header. Without a value, the header must be present.
+                            properties:
+                              exact:
+                                description: Value of the header.
+                                nullable: true
+                                type: string
+                              invert:
+                                default: false
+                                description: Matches requests for which the condition is false.
+                                type: boolean
+                              name:
+                                description: Name of the header.
+                                type: string
+                              regex:
+                                description: Regular expression for the value.
+                                nullable: true
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          type: array
+                        methods:
+                          default: []
+                          description: Methods, such as `GET`. All by default.
+                          items:
+                            type: string
+                          type: array
+                        pathExact:
+                          description: Path of the request.
+                          nullable: true
+                          type: string
+                        pathPrefix:
+                          description: Beginning of the path.
+                          nullable: true
+                          type: string
+                        pathRegex:
+                          description: Regular expression for the path.
+                          nullable: true
+                          type: string
+                      type: object
+                      x-kubernetes-validations:
+                      - message: only one of pathExact, pathPrefix and pathRegex can be set
+                        rule: '!(has(self.pathExact) && has(self.pathPrefix) || has(self.pathExact) && has(self.pathRegex) || has(self.pathPrefix) && has(self.pathRegex))'
+                  required:
+                  - action
+                  type: object
+                maxItems: 100
+                type: array
               source:
                 description: Name of the source service, or `*` for all.
                 minLength: 1
                 type: string
             required:
-            - action
             - cluster
             - destination
             - source
             type: object
             x-kubernetes-validations:
+            - message: an intention needs either spec.action or spec.permissions
+              rule: has(self.action) != (size(self.permissions) > 0)
             - message: spec.source and spec.destination cannot be changed; make another ConsulIntention
               rule: self.source == oldSelf.source && self.destination == oldSelf.destination
           status:
@@ -3986,6 +4154,8 @@ rules:
   - namespaces
   verbs:
   - get
+  - list
+  - watch
 - apiGroups:
   - ''
   resources:
@@ -4019,6 +4189,15 @@ rules:
   - get
   - list
   - watch
+  - patch
+- apiGroups:
+  - admissionregistration.k8s.io
+  resources:
+  - mutatingwebhookconfigurations
+  resourceNames:
+  - concord-sidecar-injector
+  verbs:
+  - get
   - patch
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -4110,6 +4289,54 @@ subjects:
   name: concord-operator
   namespace: concord-system
 ---
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingWebhookConfiguration
+metadata:
+  name: concord-sidecar-injector
+  labels:
+    app.kubernetes.io/name: concord-operator
+webhooks:
+- name: sidecar-injector.concord.dev
+  admissionReviewVersions:
+  - v1
+  sideEffects: None
+  namespaceSelector:
+    matchLabels:
+      concord.dev/mesh: enabled
+  matchConditions:
+  - name: asks-for-envoy
+    expression: has(object.metadata.annotations) && ('concord.dev/proxy' in object.metadata.annotations && object.metadata.annotations['concord.dev/proxy'] == 'envoy' || 'consul.hashicorp.com/connect-inject' in object.metadata.annotations && object.metadata.annotations['consul.hashicorp.com/connect-inject'] == 'true')
+  rules:
+  - apiGroups:
+    - ''
+    apiVersions:
+    - v1
+    operations:
+    - CREATE
+    resources:
+    - pods
+  failurePolicy: Fail
+  clientConfig:
+    service:
+      name: concord-sidecar-injector
+      namespace: concord-system
+      path: /pods
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: concord-sidecar-injector
+  namespace: concord-system
+  labels:
+    app.kubernetes.io/name: concord-operator
+spec:
+  selector:
+    app.kubernetes.io/name: concord-operator
+  ports:
+  - name: webhook
+    port: 443
+    targetPort: webhook
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -4151,6 +4378,8 @@ spec:
         ports:
         - name: health
           containerPort: 8080
+        - name: webhook
+          containerPort: 9443
         livenessProbe:
           httpGet:
             path: /healthz

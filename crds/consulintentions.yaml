@@ -39,10 +39,11 @@ spec:
             description: Intention between two services.
             properties:
               action:
-                description: Action of the intention.
+                description: Action of an intention.
                 enum:
                 - allow
                 - deny
+                nullable: true
                 type: string
               care:
                 default:
@@ -114,17 +115,94 @@ spec:
                 description: Name of the destination service, or `*` for all.
                 minLength: 1
                 type: string
+              dryRun:
+                default: false
+                description: 'Denies nothing: proxies only count and log what the intention would change. Cannot be set for an intention that is enforced.'
+                type: boolean
+              permissions:
+                default: []
+                description: |-
+                  Rules for HTTP requests, instead of an action. The first one that matches a request decides. They need Envoy in front of
+                  the destination, whose protocol must be HTTP.
+                items:
+                  description: Rule for HTTP requests.
+                  properties:
+                    action:
+                      description: Action for requests that match.
+                      enum:
+                      - allow
+                      - deny
+                      type: string
+                    http:
+                      default:
+                        methods: []
+                        headers: []
+                      description: Requests that match. All requests by default.
+                      properties:
+                        headers:
+                          default: []
+                          description: Headers.
+                          items:
+                            description: Condition for a header. Without a value, the header must be present.
+                            properties:
+                              exact:
+                                description: Value of the header.
+                                nullable: true
+                                type: string
+                              invert:
+                                default: false
+                                description: Matches requests for which the condition is false.
+                                type: boolean
+                              name:
+                                description: Name of the header.
+                                type: string
+                              regex:
+                                description: Regular expression for the value.
+                                nullable: true
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          type: array
+                        methods:
+                          default: []
+                          description: Methods, such as `GET`. All by default.
+                          items:
+                            type: string
+                          type: array
+                        pathExact:
+                          description: Path of the request.
+                          nullable: true
+                          type: string
+                        pathPrefix:
+                          description: Beginning of the path.
+                          nullable: true
+                          type: string
+                        pathRegex:
+                          description: Regular expression for the path.
+                          nullable: true
+                          type: string
+                      type: object
+                      x-kubernetes-validations:
+                      - message: only one of pathExact, pathPrefix and pathRegex can be set
+                        rule: '!(has(self.pathExact) && has(self.pathPrefix) || has(self.pathExact) && has(self.pathRegex) || has(self.pathPrefix) && has(self.pathRegex))'
+                  required:
+                  - action
+                  type: object
+                maxItems: 100
+                type: array
               source:
                 description: Name of the source service, or `*` for all.
                 minLength: 1
                 type: string
             required:
-            - action
             - cluster
             - destination
             - source
             type: object
             x-kubernetes-validations:
+            - message: an intention needs either spec.action or spec.permissions
+              rule: has(self.action) != (size(self.permissions) > 0)
             - message: spec.source and spec.destination cannot be changed; make another ConsulIntention
               rule: self.source == oldSelf.source && self.destination == oldSelf.destination
           status:

@@ -20,11 +20,12 @@ use server::acl::{Guard, Settings};
 use server_runtime::auto_config::AutoConfigServer;
 use server_runtime::datacenters::Datacenters;
 use server_runtime::leader::{self, LeaderContext};
-use server_runtime::peering::listener::PeerListener;
+use server_runtime::peering::listener::{PeerListener, ProxyConnection};
 use server_runtime::replication::Replicator;
 use server_runtime::server::{Server, Service};
 use server_runtime::sessions::SessionClocks;
 use telemetry::Gauge;
+use tokio::sync::mpsc;
 use uuid::Uuid;
 
 use crate::start::Tasks;
@@ -55,7 +56,7 @@ impl RunningServer {
         connections: &ConnectionPool,
         directory: &Directory,
         (tls, rates): (&Arc<AgentTls>, &Arc<Rates>),
-        peer_sockets: Vec<std::net::TcpListener>,
+        (peer_sockets, proxies): (Vec<std::net::TcpListener>, mpsc::Sender<ProxyConnection>),
     ) -> Result<Self> {
         let id = Uuid::parse_str(id).with_context(|| format!("the node id {id:?} is not a UUID"))?;
         let name = NodeName::new(&config.node_name);
@@ -97,7 +98,7 @@ impl RunningServer {
             handshake_timeout: config.tls.internal_rpc.handshake_timeout,
         };
         let listener = Listener::start(bind, id, admission, Service(local.clone())).await?;
-        let peer_listener = PeerListener::start(peer_sockets, &local)?;
+        let peer_listener = PeerListener::start(peer_sockets, &local, proxies)?;
         Ok(Self { raft, local, listener, peer_listener })
     }
 

@@ -34,6 +34,7 @@ use rpc::tls::{AgentTls, Role};
 use serf::join::{self, Resolver, RetryJoin};
 use serf::{Pool, PoolEvent, coordinates, member_tags};
 use server_runtime::peering;
+use server_runtime::peering::listener::ProxyConnection;
 use telemetry::Gauge;
 use telemetry::audit::Audit;
 use tokio::sync::{Notify, mpsc};
@@ -103,6 +104,9 @@ impl RunningAgent {
     }
 }
 
+/// Envoy proxies that can wait for their configuration after the TLS handshake.
+const PROXIES_WAITING_MAX: usize = 64;
+
 /// Spawns tasks that stop with the agent.
 #[derive(Clone)]
 pub(crate) struct Tasks {
@@ -159,11 +163,13 @@ pub(crate) async fn start(
     let connections = ConnectionPool::with_tls(tls.clone());
     let directory = Directory::new(connections.clone(), config.data_dir.as_ref().map(|dir| dir.join("servers.json")));
     let (limit, rates) = limits(&config);
+    // Envoy proxies that connect with TLS.
+    let (proxies, tls_proxies) = mpsc::channel(PROXIES_WAITING_MAX);
     // A server must accept RPC requests before gossip announces it.
     let server = match config.server {
         true => {
-            let shared = (&tls, &rates);
-            Some(RunningServer::start(&config, &id, &connections, &directory, shared, peer_sockets).await?)
+            let (shared, grpc_tls) = ((&tls, &rates), (peer_sockets, proxies));
+            Some(RunningServer::start(&config, &id, &connections, &directory, shared, grpc_tls).await?)
         }
         false => None,
     };
@@ -193,7 +199,7 @@ pub(crate) async fn start(
     let raft = server.as_ref().map(RunningServer::raft);
     let facts = agent_info::facts((&config, shown), &local, (&lan, wan.clone()), events, raft, orders);
     tell_coordinates(&config, &tasks, &lan, &backend, &tokens);
-    let dns = start_interfaces(&config, &tasks, &rights, &backend, facts, (sockets, limit.clone()))?;
+    let dns = start_interfaces(&config, &tasks, &rights, &backend, facts, (sockets, tls_proxies, limit.clone()))?;
     tasks.spawn(tls.clone().follow_files(rpc::tls::LOOK_INTERVAL));
     let watches = WatchRunner::run(&config)?;
     let joined = join_others(&config, &tasks, &lan, wan.as_ref(), &local);
@@ -436,12 +442,14 @@ struct Sockets {
     http: Vec<http_api::Listener>,
     dns: Vec<dns_server::Listener>,
     xds: Vec<StdListener>,
+    xds_tls: (Vec<StdListener>, Arc<AgentTls>),
 }
 
 impl Sockets {
     fn bind(config: &mut Arc<Config>, tls: &Arc<AgentTls>) -> Result<Self> {
         let (http, dns) = (bind_http(config, tls)?, dns_server::bind(&config.dns_addrs())?);
-        Ok(Self { http, dns, xds: bind_xds(config)? })
+        let xds_tls = (xds_server::bind(config.xds_tls_addrs())?, Arc::clone(tls));
+        Ok(Self { http, dns, xds: bind_xds(config)?, xds_tls })
     }
 }
 
@@ -466,6 +474,7 @@ fn shared_with_proxies(config: &Config, state: &HttpState) -> Arc<xds_server::Sh
         rights: state.rights.clone(),
         local: Arc::clone(&state.agent.local),
         cache: Arc::clone(&state.cache),
+        inputs: xds_server::FollowedInputs::default(),
         leaf_certificates: Arc::clone(&state.leaf_certificates),
         datacenter: config.datacenter.clone(),
         dns_domain: config.domain.clone(),
@@ -480,7 +489,7 @@ fn start_interfaces(
     rights: &AclResolver,
     backend: &Backend,
     agent: Arc<AgentFacts>,
-    (sockets, http_connections): (Sockets, Arc<ConnectionLimiter>),
+    (sockets, tls_proxies, http_connections): (Sockets, mpsc::Receiver<ProxyConnection>, Arc<ConnectionLimiter>),
 ) -> Result<Arc<dns_server::Current>> {
     let audit = config.audit.as_ref().map(Audit::open).transpose().context("cannot open the audit log")?;
     let policy = http_api::Policy::new(&config.http, config.acl.default_allow).map_err(anyhow::Error::msg)?;
@@ -529,7 +538,13 @@ fn start_interfaces(
         let entries = kept.cache.len() + kept.leaf_certificates.len();
         gauges.push(Gauge::new("consul.cache.entries_count", entries as f64));
     });
-    tasks.spawn_vital(xds_server::serve(shared_with_proxies(config, &state), sockets.xds, tasks.stop.clone()));
+    tasks.spawn_vital(xds_server::serve(
+        shared_with_proxies(config, &state),
+        sockets.xds,
+        sockets.xds_tls,
+        tls_proxies,
+        tasks.stop.clone(),
+    ));
     tasks.spawn_vital(http_api::serve(state, sockets.http, http_connections, tasks.stop.clone()));
     let answerer = dns_server::server_of(config, backend.clone(), rights.shared_tokens());
     let answerer = Arc::new(dns_server::Current::from_pointee(answerer));

@@ -67,6 +67,9 @@ pub async fn explain_cluster(
     if clients.exists && count("client") < clients.desired {
         found.extend(explain_workload(client, &names.namespace, "DaemonSet", &names.client()).await);
     }
+    if observed.mesh.exists && count("mesh") < observed.mesh.desired {
+        found.extend(explain_workload(client, &names.namespace, "DaemonSet", &names.mesh()).await);
+    }
     if clients.exists && clients.current && clients.desired == 0 {
         let text =
             "client agents cannot be scheduled on any node; check spec.client.nodeSelector and spec.client.tolerations";

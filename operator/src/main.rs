@@ -18,7 +18,8 @@ use operator::lease::Election;
 use operator::metrics::Metrics;
 use operator::release::release_all;
 use operator::resources::ResourceContext;
-use operator::{crds, custom_resources, health, manifest, node_data, plugin, stop};
+use operator::{custom_resources, health, manifest, node_data, stop, webhook};
+use operator_api::crds;
 use serde::Serialize;
 
 /// Timeout for the API server to serve a new definition.
@@ -62,7 +63,7 @@ fn main() -> ExitCode {
     let mut words = std::env::args();
     let program = words.next().unwrap_or_default();
     let name = Path::new(&program).file_name().unwrap_or_default().to_string_lossy();
-    let result = if name.starts_with(plugin::NAME) {
+    let result = if name.starts_with(kubectl_plugin::NAME) {
         help_people(&words.collect::<Vec<_>>())
     } else {
         dispatch(words.collect())
@@ -79,7 +80,7 @@ fn main() -> ExitCode {
 /// Runs the kubectl plug-in, which is this program under another name.
 #[tokio::main]
 async fn help_people(words: &[String]) -> Result<()> {
-    std::io::stdout().write_all(Box::pin(plugin::run(words)).await?.as_bytes()).context("cannot print")
+    std::io::stdout().write_all(Box::pin(kubectl_plugin::run(words)).await?.as_bytes()).context("cannot print")
 }
 
 fn dispatch(arguments: Vec<String>) -> Result<()> {
@@ -118,6 +119,7 @@ fn dispatch(arguments: Vec<String>) -> Result<()> {
             "cluster": manifest::cluster_rules(),
             "lease": manifest::lease_rules(),
             "release": manifest::release_rules(),
+            "webhook": manifest::sidecar_webhook(),
         })]),
         other => bail!("unknown command {other:?}\n\n{USAGE}"),
     }
@@ -187,16 +189,25 @@ async fn run(options: Options) -> Result<()> {
     stop::listen().context("cannot listen for signals")?;
     let metrics = Arc::new(Metrics::default());
     let scope = Scope { namespace: options.namespace, defaults };
+    // Its configuration applies to all namespaces.
+    let webhook = options.lease_namespace.clone().filter(|_| scope.namespace.is_none());
     tokio::select! {
         result = health::serve(&options.health_address, Arc::clone(&metrics)) => result,
-        result = Box::pin(work(client, scope, options.lease_namespace, metrics)) => result,
+        result = webhook::serve(client.clone(), webhook.clone(), scope.defaults.clone()) => result,
+        result = Box::pin(work(client.clone(), scope.clone(), (options.lease_namespace, webhook), metrics)) => result,
     }
 }
 
-/// Waits for the Lease, if one is configured, and then runs the controllers until the program is stopped.
-async fn work(client: Client, scope: Scope, lease: Option<String>, metrics: Arc<Metrics>) -> Result<()> {
+/// Waits for the Lease, if one is configured, and then runs the controllers until the program is stopped. `lease` and `webhook` are
+/// the namespaces of the Lease and of the webhook's CA.
+async fn work(
+    client: Client,
+    scope: Scope,
+    (lease, webhook): (Option<String>, Option<String>),
+    metrics: Arc<Metrics>,
+) -> Result<()> {
     let me = format!("{}-{}", std::env::var("HOSTNAME").unwrap_or_default(), uuid::Uuid::new_v4());
-    let mut election = lease.map(|namespace| Election::new(client.clone(), &namespace, me));
+    let mut election = lease.as_deref().map(|namespace| Election::new(client.clone(), namespace, me));
     if let Some(election) = &mut election {
         tokio::select! {
             () = election.win() => {}
@@ -213,7 +224,12 @@ async fn work(client: Client, scope: Scope, lease: Option<String>, metrics: Arc<
     // Reconciliations of clusters are completed first. The other controllers can be interrupted at any point.
     let shell = Arc::new(ResourceContext::new(client.clone(), scope.defaults.image.clone(), scope.namespace.clone()));
     let controller = Box::pin(async {
-        tokio::join!(controller::run(client, scope, metrics), custom_resources::run(shell));
+        let controllers =
+            async { tokio::join!(controller::run(client.clone(), scope, metrics), custom_resources::run(shell)) };
+        tokio::select! {
+            _ = controllers => {}
+            () = webhook::keep_authority(&client, webhook) => {}
+        }
     });
     match &mut election {
         None => controller.await,

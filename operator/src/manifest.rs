@@ -1,10 +1,12 @@
 //! Generator of `operator.yaml`: all objects needed to run the operator, with minimal permissions.
 
 use kube::ResourceExt;
+use kubernetes_catalog::pods::LABEL;
+use operator_api::crds;
 use serde_json::{Value, json};
 
 use crate::cluster::names::{MANAGER, USER};
-use crate::{crds, custom_resources, lease};
+use crate::{custom_resources, lease, webhook};
 
 /// Namespace of the operator in `operator.yaml`.
 const NAMESPACE: &str = "concord-system";
@@ -53,7 +55,29 @@ pub fn cluster_rules() -> Value {
             "resourceNames": names,
             "verbs": ["get", "list", "watch", "patch"],
         },
+        // To keep the CA of the webhook that adds Envoy to pods.
+        {
+            "apiGroups": ["admissionregistration.k8s.io"],
+            "resources": ["mutatingwebhookconfigurations"],
+            "resourceNames": [webhook::NAME],
+            "verbs": ["get", "patch"],
+        },
     ])
+}
+
+/// Returns the webhook that adds Envoy to pods, without the Service that it calls.
+pub fn sidecar_webhook() -> Value {
+    let (label, value) = LABEL;
+    json!({
+        "name": webhook::WEBHOOK,
+        "admissionReviewVersions": ["v1"],
+        "sideEffects": "None",
+        // Other pods never depend on the operator: the API server checks these conditions itself.
+        "namespaceSelector": {"matchLabels": {label: value}},
+        "matchConditions": [{"name": "asks-for-envoy", "expression": sidecar_injector::condition()}],
+        "rules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}],
+        "failurePolicy": "Fail",
+    })
 }
 
 /// Returns the operator's permissions in its own namespace, for the Lease of the leader election.
@@ -100,6 +124,17 @@ impl Objects {
         self.all.push(object);
     }
 
+    /// Adds the webhook that adds Envoy to pods, and its Service.
+    fn add_webhook(&mut self) {
+        let mut sidecar = sidecar_webhook();
+        sidecar["clientConfig"] = json!({"service": {"name": webhook::NAME, "namespace": NAMESPACE, "path": "/pods"}});
+        let (api, kind) = ("admissionregistration.k8s.io/v1", "MutatingWebhookConfiguration");
+        self.add(api, kind, None, webhook::NAME, json!({"webhooks": [sidecar]}));
+        let ports = json!([{"name": "webhook", "port": 443, "targetPort": "webhook"}]);
+        let spec = json!({"selector": self.labels, "ports": ports});
+        self.add("v1", "Service", Some(NAMESPACE), webhook::NAME, json!({"spec": spec}));
+    }
+
     /// Adds a role and binds it to the operator. Without a namespace, the role is cluster-scoped.
     fn grant(&mut self, namespace: Option<&str>, name: &str, rules: &Value) {
         const API: &str = "rbac.authorization.k8s.io/v1";
@@ -135,6 +170,9 @@ pub fn objects(image: &str, only: Option<&str>) -> Result<Vec<Value>, serde_json
     }
     objects.grant(Some(NAMESPACE), &format!("{MANAGER}-lease"), &lease_rules());
     objects.grant(Some("kube-system"), MANAGER, &core_dns_rules());
+    if only.is_none() {
+        objects.add_webhook();
+    }
     let spec = deployment_spec(image, only, &labels);
     objects.add("apps/v1", "Deployment", Some(NAMESPACE), MANAGER, json!({"spec": spec}));
     Ok(objects.all)
@@ -152,7 +190,7 @@ fn deployment_spec(image: &str, only: Option<&str>, labels: &Value) -> Value {
             {"name": "CONCORD_IMAGE", "value": image},
             {"name": "POD_NAMESPACE", "valueFrom": {"fieldRef": {"fieldPath": "metadata.namespace"}}},
         ],
-        "ports": [{"name": "health", "containerPort": 8080}],
+        "ports": [{"name": "health", "containerPort": 8080}, {"name": "webhook", "containerPort": webhook::PORT}],
         "livenessProbe": {"httpGet": {"path": "/healthz", "port": "health"}},
         "readinessProbe": {"httpGet": {"path": "/healthz", "port": "health"}, "periodSeconds": 2},
         "resources": {"requests": {"cpu": "50m", "memory": "32Mi"}, "limits": {"memory": "256Mi"}},

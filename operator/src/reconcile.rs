@@ -221,7 +221,8 @@ async fn missing_pods(
     let size = memory.size_or(spec.server.replicas);
     let has_servers = i32::try_from(observed.well()).is_ok_and(|count| count >= size);
     let has_clients = !spec.client.enabled || (clients.desired > 0 && clients.ready >= clients.desired);
-    if spec.hibernate || (has_servers && has_clients) {
+    let has_mesh = !spec.mesh.enabled || observed.mesh.ready >= observed.mesh.desired.max(1);
+    if spec.hibernate || (has_servers && has_clients && has_mesh) {
         return Ok(Vec::new());
     }
     context.diagnose(cluster, observed, size).await
@@ -402,7 +403,7 @@ async fn report(context: &Context, cluster: &ConsulCluster, new: &ConsulClusterS
         "apiVersion": ConsulCluster::api_version(&()),
         "kind": ConsulCluster::kind(&()),
         "metadata": {"name": cluster.name_any(), "resourceVersion": cluster.resource_version()},
-        "status": new,
+        "status": ConsulClusterStatus { mesh: None, ..new.clone() },
     });
     let params = PatchParams::apply(MANAGER).force();
     match api.patch_status(&cluster.name_any(), &params, &Patch::Apply(object)).await {

@@ -4,8 +4,9 @@
 use kube::api::{Api, DynamicObject, ListParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Client, ResourceExt};
+use operator_api::crds;
 
-use crate::{crds, finalizers};
+use crate::finalizers;
 
 /// Prefix of every finalizer that the operator sets.
 const PREFIX: &str = "concord.dev/";

@@ -44,7 +44,7 @@ const CASES: &[(&str, &str, Option<&str>)] = &[
           services: {http: {type: LoadBalancer, annotations: {example.test/internal: 'true'}}}, \
           dns: {coreDNS: {mode: Patch}, service: {clusterIP: 10.96.0.53}, recursors: [10.96.0.10]}, \
           tls: {mode: CertManager, http: Both, issuerRef: {name: internal}}, acl: {enabled: true}, \
-          disruption: {maxUnavailable: 2}}",
+          disruption: {maxUnavailable: 2}, mesh: {enabled: true, plaintext: Refused}}",
         Some("10.96.0.53"),
     ),
 ];
@@ -187,6 +187,10 @@ fn pods_meet_the_restricted_standard() {
             if object["kind"] == "DaemonSet" && !pod["initContainers"].is_null() {
                 // The Pod Security Standards do not allow `hostPath` volumes; `spec.client.data` describes the
                 // alternative.
+                continue;
+            }
+            if pod["hostPID"] == true {
+                // The helper of the node proxy has privileges, which `docs/mesh-kubernetes.md` describes.
                 continue;
             }
             assert_eq!(pod["securityContext"]["runAsNonRoot"], true);

@@ -90,6 +90,18 @@ fn names_in_consul_stay() {
 }
 
 #[test]
+fn an_intention_has_an_action_or_permissions() {
+    accepted!(
+        ConsulIntention,
+        "source: a, destination: b, action: deny",
+        "source: a, destination: b, permissions: [{action: allow}]"
+    );
+    refused!(ConsulIntention, "source: a, destination: b", "either spec.action or spec.permissions");
+    let both = "source: a, destination: b, action: deny, permissions: [{action: allow}]";
+    refused!(ConsulIntention, both, "either spec.action or spec.permissions");
+}
+
+#[test]
 fn a_role_grants_permissions() {
     accepted!(ConsulACLRole, "policies: [a]", "serviceIdentities: [{serviceName: web}]");
     refused!(ConsulACLRole, "description: none", "a role needs");

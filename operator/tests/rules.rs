@@ -202,7 +202,7 @@ fn unknown_fields_are_an_error_for_our_own_types() {
 
 #[test]
 fn the_spec_may_be_left_out_and_defaults_to_everything() {
-    let crd = serde_json::to_value(operator::crds::consul_cluster()).expect("a definition is JSON");
+    let crd = serde_json::to_value(operator_api::crds::consul_cluster()).expect("a definition is JSON");
     let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     assert_eq!(schema.get("required"), None);
     assert_eq!(schema["properties"]["spec"]["default"]["server"]["replicas"], 3);

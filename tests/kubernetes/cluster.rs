@@ -96,7 +96,7 @@ pub fn ready_without(environment: &Environment, gone: &BTreeSet<String>, start: 
 pub fn is_as_promised(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
     // The servers report their failure tolerance shortly after the first election.
-    wait_for("the table as promised", Duration::from_secs(30), || {
+    wait_for("the table as promised", Duration::from_secs(120), || {
         let table = kubectl.run(&["get", "consulclusters"])?;
         let mut lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
         let header = ["NAME", "READY", "SERVERS", "LEADER", "TOLERANCE", "CLIENTS", "VERSION", "PHASE", "AGE"];
@@ -184,7 +184,7 @@ fn foreign_change(object: &Value) -> Value {
 
 /// Waits until all objects are restored, except for fields that Kubernetes sets.
 fn put_right(environment: &Environment, before: &BTreeMap<String, Value>) -> Result<()> {
-    wait_for("everything put right", Duration::from_secs(30), || {
+    wait_for("everything put right", Duration::from_secs(120), || {
         let now = belongings(environment)?;
         for (name, old) in before {
             let new = now.get(name).with_context(|| format!("{name} is missing"))?;

@@ -23,6 +23,8 @@ pub struct Environment {
     pub image: String,
     /// Image with a shell.
     pub shell_image: String,
+    /// Image of Envoy.
+    pub envoy_image: String,
     /// Image of the real Consul, for comparisons.
     pub oracle_image: Option<String>,
     /// Measured values.
@@ -43,6 +45,7 @@ impl Environment {
             node_namespace: variable("CONCORD_NODE_NAMESPACE")?,
             image: variable("CONCORD_IMAGE")?,
             shell_image: variable("CONCORD_SHELL_IMAGE")?,
+            envoy_image: variable("CONCORD_ENVOY_IMAGE")?,
             oracle_image: std::env::var("CONCORD_ORACLE_IMAGE").ok(),
             figures: Figures::new(std::env::var_os("CONCORD_FIGURES").map(PathBuf::from)),
         })
@@ -62,6 +65,7 @@ impl Environment {
             &["logs", "-n", "concord-system", "-l", "app.kubernetes.io/name=concord-operator", "--tail=40"],
             &["logs", "-l", "app.kubernetes.io/component=server", "--tail=25", "--prefix"],
             &["logs", "-l", "app.kubernetes.io/component=client", "--tail=10", "--prefix"],
+            &["logs", "-l", "app.kubernetes.io/component=mesh", "--tail=30", "--prefix", "--all-containers"],
         ];
         for arguments in looks {
             let text = self.kubectl.run(arguments).unwrap_or_else(|error| format!("{error:#}"));

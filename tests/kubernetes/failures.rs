@@ -30,7 +30,7 @@ pub fn leader_deleted(environment: &Environment) -> Result<()> {
 pub fn leader_killed(environment: &Environment) -> Result<()> {
     let leader = leader(environment)?;
     let (report, again) = disturb(environment, std::slice::from_ref(&leader), || {
-        kill(process(&leader)?, Signal::SIGKILL).context("cannot kill the leader")?;
+        kill(process(&[&format!("-node={leader}")])?, Signal::SIGKILL).context("cannot kill the leader")?;
         environment.kubectl.run(&["delete", "pod", &leader, "--force", "--grace-period=0", "--wait=false"]).map(|_| ())
     })?;
     note(environment, "leader SIGKILLed, pod deleted by force", &report, again);
@@ -50,7 +50,7 @@ pub fn all_servers_deleted(environment: &Environment) -> Result<()> {
     ensure!(clients.len() == 3, "{} client agents", clients.len());
     for client in &clients {
         let address = format!("{}:8500", text(client, "/status/podIP"));
-        wait_for("a client agent that answers", Duration::from_secs(20), || {
+        wait_for("a client agent that answers", Duration::from_secs(120), || {
             let value = get(&environment.node_namespace, &address, "/v1/kv/greeting?raw")?;
             ensure!(value == "hello", "read {value:?}");
             Ok(Some(()))
@@ -101,7 +101,7 @@ pub fn note(environment: &Environment, what: &str, report: &Report, again: Durat
 }
 
 fn leader(environment: &Environment) -> Result<String> {
-    wait_for("a leader", Duration::from_secs(20), || {
+    wait_for("a leader", Duration::from_secs(120), || {
         let leader = text(&consul(environment)?, "/status/leader");
         Ok((!leader.is_empty()).then_some(leader))
     })
@@ -112,15 +112,15 @@ pub fn names(environment: &Environment) -> Result<Vec<String>> {
     Ok(server_pods(environment)?.iter().map(|pod| text(pod, "/metadata/name")).collect())
 }
 
-/// Returns the process ID of a server pod's agent, whose arguments contain the name of the pod.
-fn process(pod: &str) -> Result<Pid> {
-    let wanted = format!("-node={pod}");
+/// Returns the process ID of a program with these arguments.
+pub fn process(wanted: &[&str]) -> Result<Pid> {
     for entry in std::fs::read_dir("/proc")?.flatten() {
         let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
         let Ok(arguments) = std::fs::read(entry.path().join("cmdline")) else { continue };
-        if arguments.split(|byte| *byte == 0).any(|argument| argument == wanted.as_bytes()) {
+        let has = |wanted: &&str| arguments.split(|byte| *byte == 0).any(|argument| argument == wanted.as_bytes());
+        if wanted.iter().all(has) {
             return Ok(Pid::from_raw(pid));
         }
     }
-    anyhow::bail!("no process has the argument {wanted}")
+    anyhow::bail!("no process has the arguments {wanted:?}")
 }

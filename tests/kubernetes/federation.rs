@@ -11,6 +11,7 @@ use crate::discovery::start_shell;
 use crate::environment::Environment;
 use crate::kubectl::{text, wait_for};
 use crate::load::get;
+use crate::mesh_access::limited_to_nodes;
 
 /// Node label with the datacenter of the node.
 const SITE: &str = "concord.dev/site";
@@ -39,6 +40,7 @@ pub fn two_datacenters(environment: &Environment) -> Result<()> {
     on_their_own_nodes(environment)?;
     let world = World::of(environment)?;
     world.asks_across(WEST)?;
+    limited_to_nodes(environment, WEST.0)?;
     world.west_goes_on_alone()?;
     kubectl.run(&["delete", "consulcluster", "consul", "-n", WEST.0, "--timeout=60s"])?;
     from_elsewhere(environment)?;

@@ -2,18 +2,33 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-const CONNECT_MAX: Duration = Duration::from_millis(300);
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+use crate::load::inside;
 
-/// Sends a request and returns the status and the body.
+/// Timeouts for a connection and for a response while servers fail, so that another one is asked soon.
+const IMPATIENT: [Duration; 2] = [Duration::from_millis(300), Duration::from_secs(3)];
+/// Timeouts for requests that must succeed.
+const PATIENT: [Duration; 2] = [Duration::from_secs(30); 2];
+
+/// Sends a request and returns the status and the body. Gives up early.
 pub fn request(method: &str, address: SocketAddr, path: &str, body: &str) -> Result<(u16, String)> {
-    let mut stream = TcpStream::connect_timeout(&address, CONNECT_MAX)?;
-    stream.set_read_timeout(Some(ANSWER_MAX))?;
-    stream.set_write_timeout(Some(ANSWER_MAX))?;
+    request_within(IMPATIENT, method, address, path, body)
+}
+
+fn request_within(
+    [connection, response]: [Duration; 2],
+    method: &str,
+    address: SocketAddr,
+    path: &str,
+    body: &str,
+) -> Result<(u16, String)> {
+    let mut stream = TcpStream::connect_timeout(&address, connection)?;
+    stream.set_read_timeout(Some(response))?;
+    stream.set_write_timeout(Some(response))?;
     // With HTTP/1.0, the response ends with the connection and is never chunked.
     let head = format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {}\r\n\r\n", body.len());
     stream.write_all(format!("{head}{body}").as_bytes())?;
@@ -40,4 +55,19 @@ pub fn print(method: &str, address: &str, path: &str) -> Result<()> {
     }
     print!("{body}");
     Ok(())
+}
+
+/// Prints the status and the body of a response to a request with a body, for [`send`].
+pub fn exchange(method: &str, address: &str, path: &str, body: &str) -> Result<()> {
+    let (status, body) = request_within(PATIENT, method, address.parse()?, path, body)?;
+    print!("{status} {body}");
+    Ok(())
+}
+
+/// Sends a request from a network namespace and returns the status and the body.
+pub fn send(namespace: &str, method: &str, (address, path): (&str, &str), body: &str) -> Result<(u16, String)> {
+    let output = inside(namespace, &["exchange", method, address, path, body])?.stdin(Stdio::null()).output()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let (status, body) = text.split_once(' ').with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
+    Ok((status.parse()?, body.to_owned()))
 }

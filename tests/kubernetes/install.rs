@@ -31,7 +31,8 @@ pub fn by_kubectl(environment: &Environment) -> Result<()> {
 /// Installs the chart with its own cluster, without the definitions in advance, and removes the cluster.
 pub fn by_helm(environment: &Environment) -> Result<()> {
     let own = "cluster.create=true,cluster.name=small,cluster.spec.server.replicas=1,\
-               cluster.spec.server.storage.ephemeral=true,cluster.spec.client.enabled=false,\
+               cluster.spec.server.storage.ephemeral=true,\
+               cluster.spec.acl.enabled=true,cluster.spec.mesh.enabled=true,\
                ui.ingress.enabled=true,ui.ingress.host=consul.example";
     helm(environment, &["install", "--create-namespace"], Some(own))?;
     let kubectl = &environment.kubectl;
@@ -43,7 +44,7 @@ pub fn by_helm(environment: &Environment) -> Result<()> {
         "-n",
         "concord-system",
         "-l",
-        "app.kubernetes.io/instance=small",
+        "app.kubernetes.io/instance=small,app.kubernetes.io/component=server",
         "-o",
         "name",
     ])?;
@@ -51,10 +52,14 @@ pub fn by_helm(environment: &Environment) -> Result<()> {
     let backend = "jsonpath={.spec.rules[0].http.paths[0].backend.service}";
     let service = kubectl.run(&["get", "ingress", "-n", "concord-system", "small-ui", "-o", backend])?;
     ensure!(service.contains("small") && service.contains("8500"), "{service}");
+    let mut test = Command::new(&environment.helm);
+    let test = test.args(["test", "concord", "--namespace", "concord-system", "--timeout", "300s"]).output()?;
     // The cluster is kept when it is disabled in the chart, and removed when a user deletes it.
     helm(environment, &["upgrade"], None)?;
     kubectl.run(&["get", "-n", "concord-system", "consulcluster/small"])?;
     kubectl.run(&["delete", "-n", "concord-system", "consulcluster/small", "--timeout=60s"])?;
+    // Only now, because other tests need a Kubernetes without another mesh.
+    ensure!(test.status.success(), "helm test: {}", String::from_utf8_lossy(&test.stderr));
     wait_for("the chart's cluster gone", GONE_MAX, || {
         let left = kubectl.run(&[
             "get",
@@ -130,7 +135,7 @@ fn helm(environment: &Environment, command: &[&str], set: Option<&str>) -> Resul
     let image = format!("image.repository={repository},image.tag={tag}");
     let mut helm = Command::new(&environment.helm);
     helm.args(command).args(["concord", &environment.file("charts/concord"), "--namespace", "concord-system"]);
-    helm.args(["--wait", "--timeout", "60s", "--set", &image]);
+    helm.args(["--wait", "--timeout", "180s", "--set", &image]);
     if let Some(set) = set {
         helm.args(["--set", set]);
     }

@@ -1,7 +1,7 @@
 //! End-to-end tests on a real Kubernetes. They run in order, and each depends on the results of the previous ones.
 //!
 //! `cargo test` alone cannot run them: `cargo xtask test kubernetes` starts the cluster and sets the environment
-//! variables. With the argument `load`, `http` or `trouble`, the same program runs inside the cluster's network.
+//! variables. With the argument `load`, `calls`, `http`, `exchange` or `trouble`, the same program runs inside the cluster's network.
 
 mod cluster;
 mod companions;
@@ -17,7 +17,11 @@ mod interrupted;
 mod kubectl;
 mod life;
 mod load;
+mod mesh;
+mod mesh_access;
+mod mesh_cost;
 mod refusals;
+mod sidecar;
 mod trouble;
 
 use std::process::ExitCode;
@@ -56,22 +60,28 @@ const CASES: &[Case] = &[
     ("a_hibernated_cluster_wakes_with_all_it_had", life::hibernated),
     ("a_lost_majority_goes_on_when_confirmed", life::majority_lost),
     ("a_log_level_restarts_nothing", life::setting_taken_over),
+    ("one_field_connects_pods_with_mutual_tls", mesh::one_field),
+    ("pods_run_envoy_on_request", sidecar::on_request),
+    ("pods_run_envoy_with_acls", sidecar::with_acls),
     ("deleting_the_cluster_cleans_up", install::cluster_deleted),
     ("an_operator_in_trouble_loses_nothing", interrupted::whole_life),
     ("two_datacenters_answer_for_each_other", federation::two_datacenters),
     ("an_uninstalled_operator_holds_nobody_up", install::uninstalled),
 ];
 
-/// A test that only measures, and runs only on request: `cargo xtask compare`.
-const COMPARISON: Case = ("the_real_consul_on_the_same_kubernetes", compare::measure);
+/// Tests that only measure, and run only on request: `cargo xtask compare`.
+const MEASUREMENTS: &[Case] =
+    &[("the_real_consul_on_the_same_kubernetes", compare::measure), ("the_mesh_beside_envoy", mesh_cost::measure)];
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let inside = match words.as_slice() {
         ["load", address] => Some(load::run(address)),
+        ["calls", address] => Some(mesh_cost::call(address)),
         ["trouble", order] => Some(trouble::run(order)),
         ["http", method, address, path] => Some(http::print(method, address, path)),
+        ["exchange", method, address, path, body] => Some(http::exchange(method, address, path, body)),
         _ => None,
     };
     if let Some(result) = inside {
@@ -90,8 +100,8 @@ fn fail(error: anyhow::Error) -> ExitCode {
 fn run(environment: &Environment, words: &[&str]) -> Result<ExitCode> {
     let (mut passed, mut failed) = (0, 0);
     let is_named = |name: &str| words.iter().any(|word| name.contains(word));
-    let comparison = Some(&COMPARISON).filter(|(name, _)| is_named(name));
-    for (name, case) in CASES.iter().filter(|(name, _)| words.is_empty() || is_named(name)).chain(comparison) {
+    let measurements = MEASUREMENTS.iter().filter(|(name, _)| is_named(name));
+    for (name, case) in CASES.iter().filter(|(name, _)| words.is_empty() || is_named(name)).chain(measurements) {
         let start = Instant::now();
         let result = case(environment);
         let seconds = start.elapsed().as_secs_f64();

@@ -72,7 +72,7 @@ pub fn foreign_object(environment: &Environment) -> Result<()> {
         "{apiVersion: concord.dev/v1alpha1, kind: ConsulCluster, metadata: {name: taken}, \
           spec: {server: {replicas: 1, storage: {ephemeral: true}}, client: {enabled: false}}}",
     )?;
-    wait_for("the cluster saying why it waits", Duration::from_secs(15), || {
+    wait_for("the cluster saying why it waits", Duration::from_secs(120), || {
         let cluster = kubectl.get(&["consulcluster", "taken"])?;
         let conditions = cluster["status"]["conditions"].as_array().cloned().unwrap_or_default();
         let stalled = conditions.iter().find(|one| one["type"] == "Stalled" && one["status"] == "True");

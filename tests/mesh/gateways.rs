@@ -117,3 +117,30 @@ fn an_api_gateway_follows_its_routes() {
     let certificate = edge.file(&certificate.cert.pem());
     edge.until("https://shop.example.com:8443/api/x", &["--cacert", &certificate], "api /x 200");
 }
+
+#[test]
+fn a_terminating_gateway_connects_services_of_the_mesh_with_others() {
+    let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
+    let (address, folder) = (agent.address(), tempfile::tempdir().expect("a temporary folder"));
+    echo_at(address.port(5432));
+    let database = json!({
+        "Node": "legacy", "Address": address.to_string(), "NodeMeta": {"external-node": "true"},
+        "Service": {"Service": "db", "Port": 5432},
+    });
+    agent.put("/v1/catalog/register", &database.to_string());
+    set_entry(&agent, &json!({"Kind": "terminating-gateway", "Name": "exit", "Services": [{"Name": "db"}]}));
+    let own = address.port(8444).to_string();
+    let flags = ["-gateway", "terminating", "-register", "-service", "exit", "-address", &own];
+    let gateway = RunningEnvoy::start_as(&agent, &flags, 19001, folder.path());
+    register(&agent, "web", 81, 21001, &[("db", 9001)]);
+    let _web = RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for=web", "-log-level=err"]);
+    let connected = || connect(address.port(9001)).map_err(|error| format!("{error}\n{}", gateway.log()));
+    drop(eventually("web reaches the database", PATIENCE, connected));
+
+    let intention = json!({"Action": "deny"}).to_string();
+    agent.put("/v1/connect/intentions/exact?source=web&destination=db", &intention);
+    eventually("the intention of the database decides", PATIENCE, || match connected() {
+        Ok(_) => Err("web reaches it".to_owned()),
+        Err(_) => Ok(()),
+    });
+}

@@ -47,8 +47,11 @@ async fn invalid_requests_are_refused_with_their_reason() {
             let headers = [("X-Consul-Token", token)];
             tests::http::request(agent.address().port(8500), "GET", path, &headers, b"").expect("a response")
         };
-        let proxies = get("/v1/agent/connect/proxies").json();
-        assert_eq!(proxies.as_array().map(Vec::len), Some(listed), "{token}: {proxies}");
+        // The agent may still list the stream of the first request, which this test closed.
+        tests::eventually("the proxies are listed", PATIENCE, || {
+            let proxies = get("/v1/agent/connect/proxies").json();
+            if proxies.as_array().map(Vec::len) == Some(listed) { Ok(()) } else { Err(proxies.to_string()) }
+        });
         let configuration = get("/v1/agent/connect/proxy/web-sidecar-proxy");
         assert_eq!(configuration.status, status, "{token}: {}", configuration.text());
         assert!(!configuration.text().contains("PRIVATE KEY"));

@@ -9,8 +9,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
+use tests::pki::Authority;
 use tests::proxies::{RunningEnvoy, RunningProxy, connect, echo_at, http_at, register};
-use tests::{Agent, Program, eventually, http};
+use tests::{Agent, LoopbackAddress, Program, eventually, http};
 
 /// Longest that a change may take on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -216,4 +217,75 @@ fn envoy_and_the_built_in_proxy_call_each_other() {
             Err(_) => Ok(()),
         });
     }
+}
+
+#[test]
+fn a_client_agent_configures_proxies_over_tls() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let authority = Authority::new("Test CA");
+    let address = LoopbackAddress::free();
+    authority.issue("client", &[&address.to_string()], 2100);
+    let server = Agent::server(&Program::ours(), &["-node=n1"]);
+    let hcl = format!("-hcl={}ports {{ grpc_tls = 8503 }}", authority.config("client"));
+    let join = format!("-retry-join={}", server.address());
+    let agent = Agent::start_at(&Program::ours(), address, &["-node=n2", &join, &hcl]);
+    agent.wait_for_leader();
+    http_at(address.port(5000), "api");
+    register(&agent, "api", 5000, 21000, &[]);
+    let port = format!("https://{}", address.port(8503));
+    let authorities = authority.path("ca.pem").display().to_string();
+    let flags = ["-sidecar-for", "api", "-grpc-addr", &port, "-grpc-ca-file", &authorities];
+    let envoy = RunningEnvoy::start_as(&agent, &flags, 19000, folder.path());
+    eventually("the proxy listens", PATIENCE, || {
+        let connected = std::net::TcpStream::connect(address.port(21000));
+        connected.map(drop).map_err(|error| format!("{error}\n{}", envoy.log()))
+    });
+}
+
+#[test]
+fn a_server_configures_proxies_over_tls() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let agent = Agent::server(&Program::ours(), &["-node=n1"]);
+    http_at(agent.address().port(5000), "api");
+    register(&agent, "api", 5000, 21000, &[]);
+    let port = format!("https://{}", agent.address().port(8503));
+    let envoy = RunningEnvoy::start_as(&agent, &["-sidecar-for", "api", "-grpc-addr", &port], 19000, folder.path());
+    eventually("the proxy listens", PATIENCE, || {
+        let connected = std::net::TcpStream::connect(agent.address().port(21000));
+        connected.map(drop).map_err(|error| format!("{error}\n{}", envoy.log()))
+    });
+}
+
+#[test]
+fn a_proxy_may_start_before_the_catalog_knows_it() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
+    echo_at(agent.address().port(5000));
+    register(&agent, "api", 5000, 21000, &[]);
+    let _api = RunningEnvoy::start(&agent, "api", 19000, folder.path());
+    let ready = format!("-envoy-ready-bind-address={}", agent.address());
+    let flags = ["-node-name=pods", "-proxy-id=web-1-proxy", "-wait=60s", &ready, "-envoy-ready-bind-port=21002"];
+    let envoy = RunningEnvoy::start_as(&agent, &flags, 19001, folder.path());
+    let local = agent.address().to_string();
+    let upstreams = json!([{"DestinationName": "api", "LocalBindAddress": local, "LocalBindPort": 9001}]);
+    let proxy = json!({
+        "DestinationServiceName": "web", "DestinationServiceID": "web-1", "LocalServiceAddress": local,
+        "LocalServicePort": 81, "Config": {"bind_address": local}, "Upstreams": upstreams,
+    });
+    let mut service = json!({
+        "Kind": "connect-proxy", "ID": "web-1-proxy", "Service": "web-sidecar-proxy", "Address": local, "Port": 21001,
+        "Proxy": proxy,
+    });
+    let registration =
+        |service: &serde_json::Value| json!({"Node": "pods", "Address": "127.0.0.1", "Service": service}).to_string();
+    agent.put("/v1/catalog/register", &registration(&service));
+    eventually("the proxy is ready", PATIENCE, || {
+        let answer = http::request(agent.address().port(21002), "GET", "/ready", &[], b"");
+        let answer = answer.map_err(|error| format!("{error}\n{}", envoy.log()))?;
+        if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
+    });
+    eventually("an upstream", PATIENCE, || connect(agent.address().port(9001)));
+    service["Proxy"]["Upstreams"][0]["LocalBindPort"] = 9002.into();
+    agent.put("/v1/catalog/register", &registration(&service));
+    eventually("an upstream on another port", PATIENCE, || connect(agent.address().port(9002)));
 }

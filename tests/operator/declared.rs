@@ -138,8 +138,8 @@ pub fn mesh(world: &World) {
         if now.as_u64() > first.as_u64() { Ok(()) } else { Err(format!("{now} after {first}")) }
     });
 
-    let spec = json!({"source": "web", "destination": "db", "action": "deny", "care": care});
-    let intention = world.ours(&namespace, "ConsulIntention", "web-db", spec);
+    let spec = json!({"source": "db", "destination": "web", "action": "deny", "care": care});
+    let intention = world.ours(&namespace, "ConsulIntention", "db-web", spec);
     world.wait_for(&intention, "Ready", "Synced");
     let action = |wanted: &'static str| {
         world.consul_says("/v1/connect/intentions", |answer| answer.json()[0]["Action"] == wanted);
@@ -147,7 +147,19 @@ pub fn mesh(world: &World) {
     action("deny");
     world.patch(&intention, &json!({"spec": {"action": "allow"}}));
     action("allow");
+    let rule = json!({"action": "allow", "http": {"pathPrefix": "/api", "methods": ["GET"]}});
+    world.patch(&intention, &json!({"spec": {"action": null, "permissions": [rule]}}));
+    world.consul_says("/v1/connect/intentions", |answer| {
+        answer.json()[0]["Permissions"][0]["HTTP"]["PathPrefix"] == "/api"
+    });
+    world.patch(&intention, &json!({"spec": {"action": "allow", "permissions": []}}));
+    action("allow");
     world.delete(&intention);
+    let spec = json!({"source": "web", "destination": "db", "action": "deny", "dryRun": true});
+    let dry_run = world.ours(&namespace, "ConsulIntention", "trial", spec);
+    world.wait_for(&dry_run, "Ready", "Synced");
+    world.consul_says("/v1/connect/intentions", |answer| answer.json()[0]["DryRun"] == true);
+    world.delete(&dry_run);
     world.delete(&entry);
     assert_eq!(world.consul("GET", "/v1/config/service-defaults/web", "").status, 404);
     assert_eq!(world.consul("GET", "/v1/connect/intentions", "").json().as_array().map(Vec::len), Some(0));

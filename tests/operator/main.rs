@@ -11,6 +11,7 @@ mod backups;
 mod catalog;
 mod declared;
 mod kubelet;
+mod mesh_access;
 mod operations;
 mod people;
 mod problems;
@@ -45,6 +46,8 @@ const CASES: &[Case] = &[
     ("client_agents_keep_their_data_where_they_may", problems::client_data),
     ("refused_pods_of_backups_are_in_the_status", problems::refused_backup),
     ("pods_that_do_not_start_are_in_the_status", problems::stuck_pods),
+    ("a_node_proxy_gets_certificates_for_its_node_only", mesh_access::limited),
+    ("a_node_cannot_choose_the_service_of_a_pod", mesh_access::annotations),
     ("operations_are_done_once_and_recorded", operations::one_shots),
     ("a_lost_server_is_removed_and_leaves", operations::lost_server),
     ("of_two_operators_one_works", agreement::one_works),

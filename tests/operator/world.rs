@@ -296,7 +296,7 @@ fn start_api_server(folder: &Path) -> Running {
     std::fs::write(&key, pair.serialize_pem()).expect("written");
     std::fs::write(&public, pair.public_key_pem()).expect("written");
     let users = format!(
-        "{ADMIN},admin,1,system:masters\n{OPERATOR},system:serviceaccount:concord-system:concord-operator,2,\n"
+        "{ADMIN},admin,1,system:masters\n{OPERATOR},system:serviceaccount:concord-system:concord-operator,2,system:serviceaccounts\n"
     );
     std::fs::write(folder.join("users.csv"), users).expect("written");
     let mut command = Command::new(named("CONCORD_KUBE_APISERVER"));

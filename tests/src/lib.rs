@@ -19,6 +19,7 @@ pub mod key_users;
 pub mod linear;
 pub mod machines;
 pub mod pki;
+pub mod pods;
 mod program;
 pub mod proxies;
 mod running;

@@ -17,6 +17,7 @@ import { Kv } from "./pages/kv";
 import { NodePage } from "./pages/node";
 import { Nodes } from "./pages/nodes";
 import { PolicyPage } from "./pages/policy";
+import { ProxyPage } from "./pages/proxies";
 import { RolePage } from "./pages/role";
 import { Service } from "./pages/service";
 import { Services } from "./pages/services";
@@ -57,6 +58,7 @@ function Shown({ place }: { place: Place }) {
     case "sessions":
       return <Sessions place={place} />;
     case "intentions":
+      if (a === "proxies" && b !== undefined) return <ProxyPage key={b} place={place} id={b} />;
       return a === undefined ? <Intentions place={place} /> : <IntentionPage key={`${a}/${b}`} place={place} source={a} destination={b} />;
     case "config":
       return a === undefined ? <Entries place={place} /> : <EntryPage key={`${a}/${b}`} place={place} kind={a} name={b} />;

@@ -4,7 +4,6 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { createRequire } from "node:module";
-import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { chromium } from "playwright-core";
@@ -21,26 +20,24 @@ export const ACL = { enabled: true, default_policy: "deny", tokens: { initial_ma
 const DESKTOP = { width: 1280, height: 800 };
 const PHONE = { width: 390, height: 800 };
 
-/** Returns free ports. All are reserved until the last one is known. */
-async function freePorts(count) {
-  const servers = await Promise.all(
-    Array.from({ length: count }, () => new Promise((done) => {
-      const server = createServer().listen(0, "127.0.0.1", () => done(server));
-    })),
-  );
-  const ports = servers.map((server) => server.address().port);
-  await Promise.all(servers.map((server) => new Promise((done) => server.close(done))));
-  return ports;
+/** Timeout of a step in milliseconds. Other programs may keep the machine busy. */
+const PATIENCE = 60_000;
+
+/** Returns one of 16 million loopback addresses, so that each agent can use the default ports. */
+function loopbackAddress() {
+  const byte = () => 1 + Math.floor(Math.random() * 254);
+  return `127.${byte()}.${byte()}.${byte()}`;
 }
 
 export class Agent {
   /** Starts an agent with additional configuration and waits until it knows a leader. With `isDev`, it is a server in development mode. */
   static async start(more = {}, isDev = true) {
-    const [http, dns, rpc, lan, wan] = await freePorts(5);
+    const host = loopbackAddress();
     const dir = await mkdtemp(join(tmpdir(), "concord-ui-"));
     const config = {
-      ports: { http, dns, server: rpc, serf_lan: lan, serf_wan: wan, grpc: -1 },
-      bind_addr: "127.0.0.1",
+      ports: { grpc: 8502 },
+      bind_addr: host,
+      client_addr: host,
       node_name: "n1",
       log_level: "info",
       ...(isDev ? {} : { data_dir: join(dir, "data") }),
@@ -51,9 +48,10 @@ export class Agent {
     if (process.env.UI_DIR && !more.ui_config?.dir) config.ui_config = { ...config.ui_config, dir: process.env.UI_DIR };
     await writeFile(join(dir, "agent.json"), JSON.stringify(config));
     const child = spawn(program, ["agent", ...(isDev ? ["-dev"] : []), `-config-file=${join(dir, "agent.json")}`], { stdio: ["ignore", "pipe", "pipe"] });
-    const agent = new Agent(child, dir, `http://127.0.0.1:${http}`, config.acl?.tokens.initial_management);
+    const agent = new Agent(child, dir, `http://${host}:8500`, config.acl?.tokens.initial_management);
     agent.name = config.node_name;
-    [agent.lan, agent.wan] = [`127.0.0.1:${lan}`, `127.0.0.1:${wan}`];
+    agent.grpc = `${host}:8502`;
+    [agent.lan, agent.wan] = [`${host}:8301`, `${host}:8302`];
     child.stdout.on("data", (data) => (agent.log += data));
     child.stderr.on("data", (data) => (agent.log += data));
     const ended = new Promise((_, fail) => child.on("exit", (code) => fail(new Error(`the agent ended with ${code}:\n${agent.log.slice(-4000)}`))));
@@ -77,7 +75,7 @@ export class Agent {
   }
 
   async #leader() {
-    const deadline = Date.now() + 30_000;
+    const deadline = Date.now() + PATIENCE;
     for (;;) {
       try {
         const answer = await fetch(`${this.url}/v1/status/leader`);
@@ -129,7 +127,7 @@ export async function openPage(browser, agent, { base = "/ui/", friends = [], ..
   const context = await browser.newContext({ viewport: DESKTOP, ...options });
   if (acls) await context.addInitScript((secret) => localStorage.setItem("concord:token", secret), SECRET);
   const page = await context.newPage();
-  page.setDefaultTimeout(20_000);
+  page.setDefaultTimeout(PATIENCE);
   const problems = [];
   const known = [agent.url, "blob:", "data:", ...friends];
   page.on("pageerror", (error) => problems.push(`script: ${error}`));

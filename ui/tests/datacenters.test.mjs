@@ -35,7 +35,7 @@ it("shows and changes what another datacenter has", async () => {
   await page.getByText("hello from dc2").waitFor();
   await page.getByRole("button", { name: "Delete" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Delete" }).click();
-  await page.getByRole("dialog").waitFor({ state: "detached" });
+  await page.getByText("greeting was deleted.").waitFor();
   assert.equal((await far.ask("GET", "/v1/kv/greeting")).status, 404);
 });
 

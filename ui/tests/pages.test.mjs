@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { after, before, describe, it } from "node:test";
 import { acls, Agent, look, openPage, startBrowser } from "./agent.mjs";
+import { rejectListeners } from "./envoy.mjs";
 
 const HOSTILE = `<img src=x onerror="window.broken=1">'"&`;
 
@@ -166,6 +167,19 @@ describe("intentions and config", () => {
     await page.getByRole("button", { name: "Delete" }).click();
     await page.getByRole("dialog").getByRole("button", { name: "Delete" }).click();
     await page.getByText("3 intentions").waitFor();
+  });
+
+  it("shows what a proxy rejected, and its configuration", async () => {
+    const { page, row } = view;
+    const close = await rejectListeners(agent, "api-proxy", "unknown filter");
+    await view.goto("dc1/intentions?tab=proxies");
+    await row("api-proxy").getByText("3 rejected").waitFor();
+    await look(view, "proxies");
+    await row("api-proxy").getByRole("link").click();
+    await page.getByText("unknown filter").first().waitFor();
+    await page.getByRole("region", { name: "Configuration: listener" }).getByText("public_listener").first().waitFor();
+    await look(view, "proxy");
+    close();
   });
 
   it("creates, changes and deletes a config entry, and loses nobody's change", async () => {

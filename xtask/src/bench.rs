@@ -25,6 +25,22 @@ const PARTIAL: &str = "--only=";
 /// # Errors
 /// Fails when a program cannot be built or fetched, or when the benchmarks fail.
 pub fn run(arguments: &[String]) -> Result<()> {
+    if arguments.iter().any(|argument| ["--help", "-h"].contains(&argument.as_str())) {
+        print!(
+            "{}",
+            tools::run(tools::cargo().args([
+                "run",
+                "--quiet",
+                "--package",
+                "bench",
+                "--bin",
+                "bench",
+                "--",
+                "--help"
+            ]))?
+        );
+        return Ok(());
+    }
     tools::install_packages(PROGRAMS)?;
     let (oracle, etcd) = (tools::oracle()?, components::ensure(&tools::cache()?, "etcd")?);
     println!("building optimized programs");

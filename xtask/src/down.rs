@@ -3,13 +3,14 @@
 use anyhow::Result;
 
 use crate::kubernetes::layout::{Layout, Purpose};
-use crate::kubernetes::stop;
+use crate::kubernetes::{mounts, stop};
 use crate::progress::step;
 use crate::tools;
 
 /// Stops the clusters, if any are running.
 pub fn run() -> Result<()> {
     step("stop Kubernetes", || Purpose::ALL.into_iter().try_for_each(|purpose| stop(&Layout::new(purpose)?)))?;
+    mounts::remove_directories();
     println!("Built components stay in {} for the next `up`.", tools::cache()?.display());
     Ok(())
 }

@@ -1,12 +1,12 @@
 //! `cargo xtask image`: builds an image with both programs, linked statically.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
 use crate::kubernetes::images::{bake, bake_programs, make_folders};
-use crate::progress::step;
+use crate::progress::{long_step, step};
 use crate::shell::{command, run};
 use crate::stage::Log;
 use crate::tools;
@@ -21,6 +21,17 @@ const BUILDS: [(&str, &str); 2] = [("agent", "dist"), ("operator", "small")];
 /// Returns the name of the image: `concord:<version>`.
 pub fn name() -> String {
     format!("{REPOSITORY}:{}", env!("CARGO_PKG_VERSION"))
+}
+
+/// Returns a name of the image that depends on its contents, such as `concord:5f1c2a90b7de`.
+pub fn name_of_contents(archive: &Path) -> Result<String> {
+    Ok(format!("{REPOSITORY}:{}", &sha256(archive)?[..12]))
+}
+
+/// Returns the SHA-256 digest of a file as hexadecimal digits.
+fn sha256(path: &Path) -> Result<String> {
+    let printed = run(command("sha256sum", ["-b"]).arg(path))?;
+    printed.split_whitespace().next().map(str::to_owned).context("sha256sum printed nothing")
 }
 
 /// Returns the path of the archive that [`build`] writes.
@@ -59,14 +70,20 @@ pub fn build() -> Result<()> {
 
 /// Builds the image with debug builds, which is much faster. Returns the path of its archive.
 pub fn build_quickly() -> Result<PathBuf> {
-    step("consul, consul-operator (not optimized)", || run(&mut build_debug()))?;
-    step(&format!("image {}", name()), bake_debug)
+    long_step("compile consul and consul-operator, not optimized", 7, || run(&mut build_debug()))?;
+    step(&format!("image {}", name()), || bake_profile("debug"))
 }
 
 /// Builds the same image for the tests, whose other stages have already built most of it.
 pub fn build_for_tests(log: &Log) -> Result<PathBuf> {
     log.run(&mut build_debug())?;
-    bake_debug()
+    bake_profile("debug")
+}
+
+/// Builds the image with optimized programs, for measurements.
+pub fn build_for_measurements(log: &Log) -> Result<PathBuf> {
+    log.run(tools::cargo().args(["build", "--profile", "dist", "--package", "agent", "--package", "operator"]))?;
+    bake_profile("dist")
 }
 
 fn build_debug() -> Command {
@@ -75,12 +92,13 @@ fn build_debug() -> Command {
     cargo
 }
 
-fn bake_debug() -> Result<PathBuf> {
-    let folder = tools::target_dir().join("image/debug");
+/// Makes the image of the programs in a folder of the target directory.
+fn bake_profile(profile: &str) -> Result<PathBuf> {
+    let folder = tools::target_dir().join("image").join(profile);
     std::fs::create_dir_all(&folder)?;
     let programs = PROGRAMS.map(|program| folder.join(program));
     for (program, stripped) in PROGRAMS.iter().zip(&programs) {
-        run(command("strip", ["-o"]).arg(stripped).arg(tools::target_dir().join("debug").join(program)))?;
+        run(command("strip", ["-o"]).arg(stripped).arg(tools::target_dir().join(profile).join(program)))?;
     }
     let archive = folder.join("concord.tar");
     bake_programs(&programs, &settings()?, &name(), &archive)?;
@@ -110,8 +128,7 @@ fn compare() -> Result<()> {
     for name_of_try in ["one.tar", "two.tar"] {
         let archive = folder.path().join(name_of_try);
         bake(&context()?, &name(), &archive)?;
-        let sum = run(command("sha256sum", ["-b"]).arg(&archive))?;
-        sums.push(sum.split_whitespace().next().unwrap_or_default().to_owned());
+        sums.push(sha256(&archive)?);
     }
     if sums[0] != sums[1] {
         bail!("two images of the same programs differ: {} and {}", sums[0], sums[1]);

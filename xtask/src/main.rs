@@ -47,7 +47,8 @@ Commands:
   reference         Write docs/configuration.md from the schema of the configuration; --check: only compare
   test [STAGE...]   Run every check and test, or only the named stages
   bench [OPTIONS]   Measure beside Consul, etcd and Unbound; --help lists the options
-  compare           Measure failures of servers on Kubernetes, with Concord and with the real Consul
+  compare           Measure failures of servers on Kubernetes, with Concord and with the real Consul; mesh: compare
+                    the node proxies of the mesh with Envoy
   faults            Run real servers, and the real Consul, in a network that fails; --help lists the options
   fuzz              Let libFuzzer look for inputs that break what reads bytes from outside; --help lists the options
   simulate          Run whole clusters through simulated faults; --help lists the options

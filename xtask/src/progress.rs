@@ -1,22 +1,50 @@
-//! Progress output: one line per step, with its duration.
+//! Progress output: one line per step, with its duration. Steps can run at the same time.
 
 use std::io::Write;
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
+/// Name of the step whose line is not finished, if any.
+static OPEN: Mutex<Option<String>> = Mutex::new(None);
+
 /// Runs one step and prints `name ... 1.2 s`, or `failed` when it returns an error.
 pub fn step<T>(name: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
-    print!("  {name:<58}");
-    // The name must be visible while the step runs. A closed terminal does not stop the command.
-    let _ = std::io::stdout().flush();
+    begin(name);
     let start = Instant::now();
     let result = work();
-    match &result {
-        Ok(_) => println!("{:>8}", seconds(start.elapsed())),
-        Err(_) => println!("{:>8} failed", seconds(start.elapsed())),
-    }
+    end(name, start.elapsed(), result.is_ok());
     result
+}
+
+/// Like [`step`], but also prints the expected duration while the step runs.
+pub fn long_step<T>(name: &str, minutes: u32, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    step(&format!("{name}, about {minutes} min"), work)
+}
+
+fn begin(name: &str) {
+    let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
+    if open.is_some() {
+        println!();
+    }
+    print!("  {name:<70}");
+    // The name must be visible while the step runs. A closed terminal does not stop the command.
+    let _ = std::io::stdout().flush();
+    *open = Some(name.to_owned());
+}
+
+fn end(name: &str, duration: Duration, is_ok: bool) {
+    let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
+    if open.as_deref() != Some(name) {
+        if open.take().is_some() {
+            println!();
+        }
+        // Another step has printed its name in the meantime.
+        print!("  {name:<70}");
+    }
+    println!("{:>8}{}", seconds(duration), if is_ok { "" } else { " failed" });
+    *open = None;
 }
 
 /// Formats a duration, such as `0.3 s` or `12.0 s`.

@@ -7,19 +7,17 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use crate::image;
-use crate::kubernetes::{Cluster, images, wait_until};
+use crate::kubernetes::{self, Cluster, images, wait_until};
 use crate::progress::{seconds, step};
 use crate::shell::{command, run, run_with_input};
 use crate::tools;
 
-/// Namespace of the operator.
-const OPERATOR_NAMESPACE: &str = "concord-system";
 /// Timeout for cluster DNS to serve the new domain: its configuration is mounted and reloaded with delays.
 const DNS_MAX: Duration = Duration::from_secs(180);
 
 /// Target of the installation: the test cluster on this machine, or an existing cluster of the user.
 enum Target {
-    Own(Cluster),
+    Own { cluster: Cluster, image: String },
     Given { kubeconfig: PathBuf, image: String },
 }
 
@@ -33,12 +31,11 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
         [only] if only == "--release" => (&[][..], true),
         all => (all, false),
     };
-    let target = target(arguments)?;
-    if let Target::Own(cluster) = &target {
-        let archive = if is_release { image::build().map(|()| image::archive()) } else { image::build_quickly() }?;
-        step("load the image on every node", || cluster.load_image(&archive))?;
-    }
-    step("helm install: operator ready", || install(&target))?;
+    let target = match given(arguments)? {
+        Some(target) => target,
+        None => start_own(is_release)?,
+    };
+    step("kubectl apply -f operator.yaml: operator ready", || install(&target))?;
     let applied = Instant::now();
     let manifest = tools::root().join("cluster.yaml");
     step("kubectl apply -f cluster.yaml: cluster ready", || {
@@ -58,7 +55,8 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
-fn target(arguments: &[String]) -> Result<Target> {
+/// Returns the user's cluster, if the environment or the arguments name one.
+fn given(arguments: &[String]) -> Result<Option<Target>> {
     let mut kubeconfig = std::env::var_os("KUBECONFIG").filter(|value| !value.is_empty()).map(PathBuf::from);
     let mut image = std::env::var("CONCORD_IMAGE").ok();
     let mut arguments = arguments.iter();
@@ -72,45 +70,58 @@ fn target(arguments: &[String]) -> Result<Target> {
             ),
         }
     }
-    let Some(kubeconfig) = kubeconfig else { return Ok(Target::Own(Cluster::up()?)) };
+    let Some(kubeconfig) = kubeconfig else { return Ok(None) };
     let image = image.context(
         "your cluster must be able to pull the image: build it with `cargo xtask image`, push it, and give it with --image",
     )?;
-    for program in ["kubectl", "helm"] {
-        if !tools::has_program(program) {
-            bail!("{program} is not in PATH; it is needed to use the cluster of your kubeconfig");
-        }
+    if !tools::has_program("kubectl") {
+        bail!("kubectl is not in PATH; it is needed to use the cluster of your kubeconfig");
     }
-    Ok(Target::Given { kubeconfig, image })
+    Ok(Some(Target::Given { kubeconfig, image }))
+}
+
+/// Starts the test cluster and builds the image at the same time.
+fn start_own(is_release: bool) -> Result<Target> {
+    kubernetes::install_packages()?;
+    let build = || if is_release { image::build().map(|()| image::archive()) } else { image::build_quickly() };
+    let (cluster, archive) = std::thread::scope(|scope| {
+        let archive = scope.spawn(build);
+        let cluster = Cluster::up();
+        (cluster, archive.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    });
+    let (cluster, archive) = (cluster?, archive?);
+    // A name that depends on the contents makes Kubernetes replace the pods after a change.
+    let image = image::name_of_contents(&archive)?;
+    step("load the image on every node", || {
+        cluster.load_image(&archive)?;
+        cluster.tag_image(&image::name(), &image)
+    })?;
+    Ok(Target::Own { cluster, image })
 }
 
 impl Target {
     fn kubectl(&self) -> Command {
         match self {
-            Self::Own(cluster) => cluster.kubectl(),
-            Self::Given { kubeconfig, .. } => with_kubeconfig("kubectl", kubeconfig),
-        }
-    }
-
-    fn helm(&self) -> Command {
-        match self {
-            Self::Own(cluster) => cluster.helm(),
-            Self::Given { kubeconfig, .. } => with_kubeconfig("helm", kubeconfig),
+            Self::Own { cluster, .. } => cluster.kubectl(),
+            Self::Given { kubeconfig, .. } => {
+                let mut kubectl = command("kubectl", [] as [&str; 0]);
+                kubectl.env("KUBECONFIG", kubeconfig);
+                kubectl
+            }
         }
     }
 
     /// Returns the image of the operator and its agents.
-    fn image(&self) -> String {
+    fn image(&self) -> &str {
         match self {
-            Self::Own(_) => image::name(),
-            Self::Given { image, .. } => image.clone(),
+            Self::Own { image, .. } | Self::Given { image, .. } => image,
         }
     }
 
     /// Returns an image with a shell for the test pod.
     fn shell_image(&self) -> &'static str {
         match self {
-            Self::Own(_) => images::BUSYBOX,
+            Self::Own { .. } => images::BUSYBOX,
             Self::Given { .. } => "busybox:stable",
         }
     }
@@ -118,11 +129,9 @@ impl Target {
     /// Prints the next steps.
     fn explain(&self) {
         match self {
-            Self::Own(cluster) => {
-                let kubectl = cluster.layout.kubectl();
+            Self::Own { cluster, .. } => {
                 println!("\nThis Kubernetes lives in network namespaces of this machine. To use it:");
-                println!("  alias kubectl={}", kubectl.display());
-                println!("  alias helm={}", cluster.layout.helm().display());
+                println!("  alias kubectl={}", cluster.layout.kubectl().display());
             }
             Self::Given { kubeconfig, .. } => println!("\nInstalled with {}.", kubeconfig.display()),
         }
@@ -131,31 +140,25 @@ impl Target {
         println!("  kubectl exec consul-server-0 -- consul members");
         println!("Remove it with:");
         match self {
-            Self::Own(_) => println!("  cargo xtask down"),
-            Self::Given { .. } => println!(
-                "  kubectl delete pod concord-hello; kubectl delete -f cluster.yaml; helm -n {OPERATOR_NAMESPACE} uninstall concord"
-            ),
+            Self::Own { .. } => println!("  cargo xtask down"),
+            Self::Given { .. } => {
+                println!(
+                    "  kubectl delete pod concord-hello; kubectl delete -f cluster.yaml; kubectl delete -f operator.yaml"
+                );
+            }
         }
     }
 }
 
-fn with_kubeconfig(program: &str, kubeconfig: &PathBuf) -> Command {
-    let mut command = command(program, [] as [&str; 0]);
-    command.env("KUBECONFIG", kubeconfig);
-    command
-}
-
+/// Applies `operator.yaml` with the image of the target, and waits until the operator is ready.
 fn install(target: &Target) -> Result<String> {
-    let image = target.image();
-    let (repository, tag) = image.rsplit_once(':').context("the image has no tag")?;
-    let values = [format!("image.repository={repository}"), format!("image.tag={tag}")];
-    let mut helm = target.helm();
-    helm.args(["upgrade", "--install", "concord"]).arg(tools::root().join("charts/concord"));
-    helm.args(["--namespace", OPERATOR_NAMESPACE, "--create-namespace", "--wait", "--timeout", "120s"]);
-    for value in &values {
-        helm.args(["--set", value]);
-    }
-    run(&mut helm)
+    let path = tools::root().join("operator.yaml");
+    let manifest = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    let manifest = manifest.replace(&image::name(), target.image());
+    run_with_input(target.kubectl().args(["apply", "-f", "-"]), &manifest)?;
+    run(target.kubectl().args(["wait", "--for=condition=Established", "crd/consulclusters.concord.dev"]))?;
+    let operator = ["-n", "concord-system", "rollout", "status", "deployment/concord-operator", "--timeout=120s"];
+    run(target.kubectl().args(operator))
 }
 
 fn start_pod(target: &Target) -> Result<String> {

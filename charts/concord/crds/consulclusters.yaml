@@ -115,6 +115,14 @@ spec:
                 enabled: false
                 defaultPolicy: deny
                 anonymous: CatalogRead
+              mesh:
+                enabled: false
+                plaintext: Allowed
+                cni:
+                  enabled: true
+                  binaryDirectory: /opt/cni/bin
+                  configurationDirectory: /etc/cni/net.d
+                envoyImage: docker.io/envoyproxy/envoy:distroless-v1.40.2
               update:
                 strategy: Unsupervised
               disruption:
@@ -662,6 +670,55 @@ spec:
                 - warn
                 - error
                 type: string
+              mesh:
+                default:
+                  enabled: false
+                  plaintext: Allowed
+                  cni:
+                    enabled: true
+                    binaryDirectory: /opt/cni/bin
+                    configurationDirectory: /etc/cni/net.d
+                  envoyImage: docker.io/envoyproxy/envoy:distroless-v1.40.2
+                description: Service mesh for pods.
+                properties:
+                  cni:
+                    default:
+                      enabled: true
+                      binaryDirectory: /opt/cni/bin
+                      configurationDirectory: /etc/cni/net.d
+                    description: Network plugin for the nodes, chained after the existing ones.
+                    properties:
+                      binaryDirectory:
+                        default: /opt/cni/bin
+                        description: Directory of the nodes with the programs of network plugins.
+                        type: string
+                      configurationDirectory:
+                        default: /etc/cni/net.d
+                        description: Directory of the nodes with the configuration of network plugins.
+                        type: string
+                      enabled:
+                        default: true
+                        description: Installs the plugin. Without it, pods join the mesh a second or two after their start.
+                        type: boolean
+                    type: object
+                  enabled:
+                    default: false
+                    description: |-
+                      Connects the pods in all namespaces with the label `concord.dev/mesh=enabled` with mutual TLS, and enforces
+                      intentions. Runs a privileged pod on each node.
+                    type: boolean
+                  envoyImage:
+                    default: docker.io/envoyproxy/envoy:distroless-v1.40.2
+                    description: 'Container image of Envoy, for pods with the annotation `concord.dev/proxy: envoy`.'
+                    type: string
+                  plaintext:
+                    default: Allowed
+                    description: Connections to these pods from outside of the mesh. They are not encrypted and not checked.
+                    enum:
+                    - Allowed
+                    - Refused
+                    type: string
+                type: object
               metrics:
                 default:
                   monitor: Auto
@@ -1110,6 +1167,8 @@ spec:
               rule: self.datacenter == oldSelf.datacenter
             - message: 'spec.tls.http needs certificates: set spec.tls.mode'
               rule: self.tls.mode != 'None' || self.tls.http == 'Plain'
+            - message: 'spec.mesh needs the client agents: set spec.client.enabled'
+              rule: '!self.mesh.enabled || self.client.enabled'
             - message: spec.federation.primaryDatacenter must be another one than spec.datacenter
               rule: '!has(self.federation.primaryDatacenter) || self.federation.primaryDatacenter != self.datacenter'
             - message: 'the gossip key is that of spec.federation.primaryDatacenter: spec.gossip.secretRef and spec.gossip.rotationInterval belong there'
@@ -1247,6 +1306,37 @@ spec:
                 description: Pod of the leader. Absent if there is no leader.
                 nullable: true
                 type: string
+              mesh:
+                description: Service mesh, if it is enabled.
+                nullable: true
+                properties:
+                  outsideCallers:
+                    default: []
+                    description: The callers with the most connections.
+                    items:
+                      description: Caller from outside of the mesh.
+                      properties:
+                        connections:
+                          default: 0
+                          description: Number of new connections in the last hour.
+                          format: int64
+                          type: integer
+                        service:
+                          default: ''
+                          description: Called service.
+                          type: string
+                        source:
+                          default: ''
+                          description: Namespace and name of the pod, or address of another caller.
+                          type: string
+                      type: object
+                    type: array
+                  outsideCallersCount:
+                    default: 0
+                    description: Number of callers from outside of the mesh in the last hour. If it is 0, `spec.mesh.plaintext` can be `Refused`.
+                    format: int64
+                    type: integer
+                type: object
               observedGeneration:
                 default: 0
                 description: Generation of the spec that this status describes.

@@ -204,6 +204,8 @@ rules:
   - namespaces
   verbs:
   - get
+  - list
+  - watch
 cluster:
 - apiGroups:
   - ''
@@ -238,6 +240,15 @@ cluster:
   - get
   - list
   - watch
+  - patch
+- apiGroups:
+  - admissionregistration.k8s.io
+  resources:
+  - mutatingwebhookconfigurations
+  resourceNames:
+  - concord-sidecar-injector
+  verbs:
+  - get
   - patch
 lease:
 - apiGroups:
@@ -274,3 +285,24 @@ release:
   verbs:
   - list
   - patch
+webhook:
+  name: sidecar-injector.concord.dev
+  admissionReviewVersions:
+  - v1
+  sideEffects: None
+  namespaceSelector:
+    matchLabels:
+      concord.dev/mesh: enabled
+  matchConditions:
+  - name: asks-for-envoy
+    expression: has(object.metadata.annotations) && ('concord.dev/proxy' in object.metadata.annotations && object.metadata.annotations['concord.dev/proxy'] == 'envoy' || 'consul.hashicorp.com/connect-inject' in object.metadata.annotations && object.metadata.annotations['consul.hashicorp.com/connect-inject'] == 'true')
+  rules:
+  - apiGroups:
+    - ''
+    apiVersions:
+    - v1
+    operations:
+    - CREATE
+    resources:
+    - pods
+  failurePolicy: Fail

@@ -41,6 +41,7 @@ spec:
             - {name: RUST_LOG, value: {{ .Values.operator.log | quote }}}
           ports:
             - {name: health, containerPort: 8080}
+            - {name: webhook, containerPort: 9443}
           livenessProbe:
             httpGet: {path: /healthz, port: health}
           readinessProbe:

@@ -1,7 +1,7 @@
 {{- if .Values.cluster.create }}
 {{- $http := printf "http://%s.%s.svc:8500" .Values.cluster.name .Release.Namespace }}
-# `helm test`: writes a key through the cluster's Service, reads it back, and queries the leader. It does not run during
-# the installation.
+# `helm test`: writes a key through the cluster's Service, reads it back, and queries the leader. If the cluster has a mesh, a pod
+# also calls another one there. The test does not run during the installation.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -32,4 +32,68 @@ spec:
   containers:
     - name: read
       {{- include "concord.test" (dict "root" $ "http" $http "command" (list "kv" "get" "concord/helm-test")) | nindent 6 }}
+{{- if dig "mesh" "enabled" false .Values.cluster.spec }}
+{{- $namespace := printf "%s-test-mesh" (include "concord.name" .) }}
+{{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+---
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: {{ $namespace }}
+  labels: {concord.dev/mesh: enabled}
+  annotations: {{- merge (dict "helm.sh/hook-weight" "-3") $hook | toYaml | nindent 4 }}
+---
+apiVersion: concord.dev/v1alpha1
+kind: ConsulIntention
+metadata:
+  name: {{ include "concord.name" . }}-test
+  namespace: {{ .Release.Namespace }}
+  annotations: {{- merge (dict "helm.sh/hook-weight" "-2") $hook | toYaml | nindent 4 }}
+spec:
+  cluster: {name: {{ .Values.cluster.name }}}
+  source: concord-test-caller
+  destination: concord-test-called
+  action: allow
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: called
+  namespace: {{ $namespace }}
+  annotations: {{- merge (dict "helm.sh/hook-weight" "-2") $hook | toYaml | nindent 4 }}
+spec:
+  selector: {app: concord-test-called}
+  ports: [{port: 80, targetPort: 8500}]
+---
+# Any program that answers HTTP requests: here, an agent that has nothing to do with the cluster.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: called
+  namespace: {{ $namespace }}
+  annotations: {{- merge (dict "helm.sh/hook-weight" "-2") $hook | toYaml | nindent 4 }}
+spec:
+  selector: {matchLabels: {app: concord-test-called}}
+  template:
+    metadata: {labels: {app: concord-test-called}}
+    spec:
+      {{- include "concord.pod" . | nindent 6 }}
+      containers:
+        - name: called
+          {{- include "concord.test" (dict "root" . "http" "http://127.0.0.1:8500" "command" (list "agent" "-dev" "-client=0.0.0.0")) | nindent 10 }}
+---
+apiVersion: v1
+kind: Pod
+metadata:
+  name: caller
+  namespace: {{ $namespace }}
+  labels: {app: concord-test-caller}
+  annotations: {{- merge (dict "helm.sh/hook-weight" "-1") $hook | toYaml | nindent 4 }}
+spec:
+  restartPolicy: OnFailure
+  {{- include "concord.pod" . | nindent 2 }}
+  containers:
+    - name: call
+      {{- include "concord.test" (dict "root" . "http" (printf "http://called.%s" $namespace) "command" (list "members")) | nindent 6 }}
+{{- end }}
 {{- end }}

@@ -125,6 +125,12 @@ impl Authorizer {
         self.named.insert(Resource::Intention, intentions);
     }
 
+    /// Returns whether the default policy allows what no rule is about.
+    #[must_use]
+    pub fn allows_by_default(&self) -> bool {
+        self.default == Default::Allow
+    }
+
     fn default_allows(&self, resource: Resource) -> bool {
         self.default == Default::Allow && resource != Resource::Acl
     }

@@ -20,6 +20,8 @@ use crate::tokens::{Tokens, now};
 
 /// Maximum number of tokens that a client agent caches.
 const REMEMBERED_MAX: usize = 4096;
+/// Age from which cached permissions are checked again if they do not suffice.
+const RECHECK_AGE: Duration = Duration::from_millis(200);
 
 /// Settings of the ACL resolution.
 #[derive(Clone, Copy, Debug)]
@@ -138,6 +140,22 @@ impl AclResolver {
                 Err(error) => self.decide_alone(known, &error),
             },
         }
+    }
+
+    /// Returns the permissions of a token after cached ones did not suffice: they may have been extended since. Without a server,
+    /// the cached ones still apply.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Self::caller`].
+    pub async fn recheck(&self, token: &Token) -> Result<Caller, RequestError> {
+        let is_due = {
+            let remembered = self.0.remembered.lock().unwrap_or_else(PoisonError::into_inner);
+            remembered.get(token).is_some_and(|known| known.asked.elapsed() >= RECHECK_AGE)
+        };
+        if is_due {
+            drop(self.ask(token).await);
+        }
+        self.caller(token).await
     }
 
     fn decide(&self, rights: &Rights) -> Result<Caller, RequestError> {

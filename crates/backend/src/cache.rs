@@ -255,7 +255,7 @@ impl Follower {
                 }
                 Err(_) => {
                     self.lose();
-                    let pause = RETRY_FIRST.saturating_mul(1 << failures.min(10)).min(RETRY_MAX);
+                    let pause = crate::retry::pause(failures, RETRY_FIRST, RETRY_MAX);
                     failures += 1;
                     tokio::select! {
                         () = sleep(pause) => {}

@@ -187,7 +187,7 @@ impl Renewer {
                     }
                     // Fetch the CA roots again instead of waiting for a change.
                     roots_index = 0;
-                    let pause = RETRY_FIRST.saturating_mul(1 << failures.min(10)).min(RETRY_MAX);
+                    let pause = crate::retry::pause(failures, RETRY_FIRST, RETRY_MAX);
                     failures += 1;
                     sleep(pause.mul_f64(0.5 + rand::random::<f64>() / 2.0)).await;
                 }

@@ -8,6 +8,7 @@ pub mod connection_limit;
 pub mod leaf_certificates;
 pub mod query_cache;
 pub mod rate_limit;
+pub mod retry;
 pub mod tokens;
 pub mod transfer;
 

@@ -1,5 +1,6 @@
 //! The command line: one file per command, one row per command here.
 
+use std::path::Path;
 use std::process::ExitCode;
 
 mod acl;
@@ -101,6 +102,7 @@ pub static COMMANDS: &[Command] = &[
     mesh::authority::GET_CONFIG,
     mesh::authority::SET_CONFIG,
     mesh::envoy::COMMAND,
+    mesh::node_proxy::COMMAND,
     mesh::proxy::COMMAND,
     mesh::expose::COMMAND,
     mesh::config::COMMAND,
@@ -184,6 +186,10 @@ pub static COMMANDS: &[Command] = &[
 /// Runs the command that the words after the program's name say; `start` runs agents.
 #[must_use]
 pub fn run(words: &[String], start: StartAgent) -> ExitCode {
+    // The helper of the node proxy installs this program under another name.
+    if std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with(node_proxy::plugin::NAME)) {
+        return node_proxy::plugin::program::run();
+    }
     // A shell asks what may stand at the end of its line.
     if let Some(line) = std::env::var("COMP_LINE").ok().filter(|line| !line.is_empty()) {
         let point = std::env::var("COMP_POINT").ok().and_then(|point| point.parse().ok());

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use client::{Client, os_error_text};
 use model::Json;
+use proxy::login::bearer;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -58,19 +59,22 @@ fn run(parsed: &Parsed) -> Outcome {
     let sink = Path::new(required(parsed, "token-sink-file")?);
     let meta = meta(parsed)?;
     let is_oidc = parsed.text("type") == Some("oidc");
-    let bearer = if is_oidc { String::new() } else { bearer(required(parsed, "bearer-token-file")?)? };
+    let bearer = if is_oidc { String::new() } else { credential(parsed)? };
     with_agent(parsed, async |client| {
         let token = if is_oidc {
             by_browser(&client, parsed, method, &meta).await?
         } else {
-            let body = json!({"AuthMethod": method, "BearerToken": bearer, "Meta": meta});
-            let made = client.acl_post(&["login"], &body, &query_options(parsed).datacenter).await;
+            let made = client.login(method, &bearer, &meta, &query_options(parsed).datacenter).await;
             made.map_err(|error| Failure::new(format!("Error logging in: {error}")))?
         };
-        write(sink, token["SecretID"].as_str().unwrap_or_default())
+        write_secret(sink, token["SecretID"].as_str().unwrap_or_default())
             .map_err(|error| Failure::new(format!("Error writing token to file sink: {}", os_error_text(&error))))?;
         Ok(Report::silent())
     })
+}
+
+fn credential(parsed: &Parsed) -> Result<String, Failure> {
+    bearer(Path::new(required(parsed, "bearer-token-file")?)).map_err(Failure::new)
 }
 
 fn meta(parsed: &Parsed) -> Result<Json, Failure> {
@@ -85,17 +89,8 @@ fn meta(parsed: &Parsed) -> Result<Json, Failure> {
     Ok(Json::Object(meta))
 }
 
-fn bearer(path: &str) -> Result<String, Failure> {
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| Failure::new(format!("open {path}: {}", os_error_text(&error))))?;
-    match text.trim() {
-        "" => Err(Failure::new(format!("No bearer token found in {path}"))),
-        token => Ok(token.to_owned()),
-    }
-}
-
 /// Writes a secret beside its place and moves it there; only the owner may read it.
-fn write(path: &Path, secret: &str) -> std::io::Result<()> {
+pub(crate) fn write_secret(path: &Path, secret: &str) -> std::io::Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}", uuid::Uuid::new_v4()));
     let beside = path.with_file_name(name);

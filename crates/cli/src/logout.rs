@@ -1,7 +1,5 @@
 //! `consul logout`.
 
-use serde_json::json;
-
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::{query_options, with_agent};
 use super::flags::Parsed;
@@ -22,7 +20,7 @@ fn run(parsed: &Parsed) -> Outcome {
         return Err(Failure::new("Should have no non-flag arguments."));
     }
     with_agent(parsed, async |client| {
-        let gone = client.acl_post(&["logout"], &json!({}), &query_options(parsed).datacenter).await;
+        let gone = client.logout(&query_options(parsed).datacenter).await;
         gone.map_err(|error| Failure::new(format!("Error destroying token: {error}")))?;
         Ok(Report::silent())
     })

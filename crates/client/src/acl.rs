@@ -45,6 +45,17 @@ impl Client {
         serde_json::from_slice(&reply.body).map_err(|error| Error::Decode { url: to.text(), cause: error.to_string() })
     }
 
+    /// Exchanges a credential, such as a JWT, for a new token. Returns the token.
+    pub async fn login(&self, method: &str, bearer: &str, meta: &Json, datacenter: &str) -> Result<Json, Error> {
+        let body = serde_json::json!({"AuthMethod": method, "BearerToken": bearer, "Meta": meta});
+        self.acl_post(&["login"], &body, datacenter).await
+    }
+
+    /// Deletes the token of this client, which a login has created.
+    pub async fn logout(&self, datacenter: &str) -> Result<(), Error> {
+        self.acl_post(&["logout"], &serde_json::json!({}), datacenter).await.map(drop)
+    }
+
     /// Deletes an object.
     pub async fn acl_delete(&self, below: &[&str], datacenter: &str) -> Result<(), Error> {
         let to = target(below).optional("dc", datacenter);

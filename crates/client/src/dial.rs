@@ -1,17 +1,28 @@
-//! Connections for health checks: TCP, optional TLS, and the error messages of Go.
+//! Connections: TCP, optional TLS, and the error messages of Go.
 
 use std::fmt::Display;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+use crate::error::os_error_text;
 use crate::proxy::{Proxies, Proxy};
 use crate::tls::TlsSettings;
+
+/// Idle time before the first keepalive probe.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(15);
+/// Interval of keepalive probes.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// Number of unanswered keepalive probes after which the connection is closed.
+const KEEPALIVE_RETRIES: u32 = 3;
 
 /// TLS options of a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -129,33 +140,35 @@ pub async fn dial_http(
     Ok((stream, None))
 }
 
-/// Connects to a host by name or address. Errors use Go's wording.
+/// Connects to a host by name or address, for as long as the system tries. Errors use Go's wording.
 pub async fn dial(host: &str, port: u16) -> Result<TcpStream, String> {
-    let addresses = tokio::net::lookup_host((host, port)).await;
-    let mut addresses = addresses.map_err(|_| format!("dial tcp: lookup {host}: no such host"))?.peekable();
-    if addresses.peek().is_none() {
-        return Err(format!("dial tcp: lookup {host}: no such host"));
-    }
-    let mut first = None;
-    for address in addresses {
-        match TcpStream::connect(address).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => first = first.or(Some(format!("dial tcp {address}: connect: {}", reason(&error)))),
-        }
-    }
-    Err(first.unwrap_or_default())
+    dial_within(Duration::MAX, host, port).await
 }
 
-/// Returns the system's error message without the error number that Rust adds.
-pub fn reason(error: &io::Error) -> String {
-    match error.kind() {
-        io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
-        io::ErrorKind::HostUnreachable => "no route to host".to_owned(),
-        io::ErrorKind::NetworkUnreachable => "network is unreachable".to_owned(),
-        io::ErrorKind::NotFound => "no such file or directory".to_owned(),
-        io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
-        _ => error.to_string(),
+/// Same as [`dial`], with a limit for the TCP handshake with each address of the host.
+pub(crate) async fn dial_within(limit: Duration, host: &str, port: u16) -> Result<TcpStream, String> {
+    let no_host = || format!("dial tcp: lookup {host}: no such host");
+    let mut first = None;
+    for address in tokio::net::lookup_host((host, port)).await.map_err(|_| no_host())? {
+        let cause = match timeout(limit, TcpStream::connect(address)).await {
+            Ok(Ok(stream)) => match tune(&stream) {
+                Ok(()) => return Ok(stream),
+                Err(error) => os_error_text(&error),
+            },
+            Ok(Err(error)) => format!("connect: {}", os_error_text(&error)),
+            Err(_) => "i/o timeout".to_owned(),
+        };
+        first = first.or(Some(format!("dial tcp {address}: {cause}")));
     }
+    Err(first.unwrap_or_else(no_host))
+}
+
+/// Disables Nagle's algorithm, which would delay small requests, and enables keepalive probes.
+fn tune(stream: &TcpStream) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let keepalive =
+        TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL).with_retries(KEEPALIVE_RETRIES);
+    SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
 /// Splits `host:port`.
@@ -164,4 +177,26 @@ pub fn split(address: &str) -> Result<(&str, u16), String> {
     let (host, port) = address.rsplit_once(':').ok_or_else(|| wrong(&"missing port in address"))?;
     let port = port.parse().map_err(|_| wrong(&"invalid port"))?;
     Ok((host.trim_matches(['[', ']']), port))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A socket whose queue is full ignores further connections, as an address that does not exist does.
+    #[tokio::test]
+    async fn an_address_that_does_not_answer_is_given_up() {
+        let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("open a socket");
+        socket.bind(&std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into()).expect("bind");
+        socket.listen(0).expect("listen");
+        let address = socket.local_addr().ok().and_then(|address| address.as_socket()).expect("an address");
+        let mut accepted = Vec::new();
+        let refused = loop {
+            match dial_within(Duration::from_millis(200), "127.0.0.1", address.port()).await {
+                Ok(stream) => accepted.push(stream),
+                Err(cause) => break cause,
+            }
+        };
+        assert_eq!(refused, format!("dial tcp {address}: i/o timeout"));
+    }
 }

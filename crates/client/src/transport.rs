@@ -15,13 +15,14 @@ use model::{Token, format_duration};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use serde::de::DeserializeOwned;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 
+use crate::dial::{Wire, dial_within};
 use crate::error::{AddressError, Error, connection_error_text, os_error_text};
 use crate::proxy::{Proxies, Proxy};
 use crate::query::{Answer, QueryOptions, Target};
+use crate::shared_token::SharedToken;
 use crate::tls::TlsSettings;
 
 /// Maximum number of idle connections.
@@ -34,6 +35,8 @@ const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 /// Default timeout of a non-blocking request.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
+/// Time for a TCP handshake with the agent. An address that no longer exists, such as that of a deleted pod, does not answer at all.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Default wait time of a blocking query. The agent may add up to a sixteenth of the wait time as jitter.
 const WAIT_DEFAULT: Duration = Duration::from_secs(300);
 
@@ -129,16 +132,13 @@ impl Way {
     }
 }
 
-/// Connection of any type.
-trait Wire: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Wire for T {}
-
 /// Client for one agent. Clones share their connections.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
     /// Headers of every request.
     headers: http::HeaderMap,
+    token: Option<SharedToken>,
     timeout: Duration,
     proxies: Option<&'static Proxies>,
 }
@@ -203,7 +203,7 @@ impl Client {
         }
         let shared = Shared { authority: authority.to_owned(), prefix, way, idle: Mutex::new(Vec::new()) };
         let headers = http::HeaderMap::new();
-        Ok(Self { shared: Arc::new(shared), headers, timeout: TIMEOUT_DEFAULT, proxies: None })
+        Ok(Self { shared: Arc::new(shared), headers, token: None, timeout: TIMEOUT_DEFAULT, proxies: None })
     }
 
     /// Uses these proxies. By default, the client connects directly.
@@ -218,6 +218,12 @@ impl Client {
             "" => Ok(self),
             secret => self.with_header("x-consul-token", secret).map_err(|_| AddressError::Token),
         }
+    }
+
+    /// Sends the current value of a shared token with every request.
+    #[must_use]
+    pub fn with_shared_token(self, token: &SharedToken) -> Self {
+        Self { token: Some(token.clone()), ..self }
     }
 
     /// Sends a user name and password (`name:password`) with every request, for a proxy that requires them.
@@ -274,8 +280,14 @@ impl Client {
 
     async fn send_within(&self, limit: Duration, method: Method, path: &str, body: Bytes) -> Result<Reply, Error> {
         let call = Call { client: self, method, path };
+        let token = self.token.as_ref().map(|token| (token, token.current()));
         match tokio::time::timeout(limit, call.run(body)).await {
-            Ok(outcome) => outcome,
+            Ok(outcome) => {
+                if let (Ok(reply), Some((token, used))) = (&outcome, token) {
+                    token.check(used, reply);
+                }
+                outcome
+            }
             Err(_) => {
                 let limit = format_duration(limit);
                 Err(Error::TimedOut { verb: method.verb(), url: call.url(), limit })
@@ -332,18 +344,6 @@ pub(crate) fn answer<T: DeserializeOwned>(path: &str, reply: &Reply) -> Result<A
     })
 }
 
-async fn dial(host: &str, port: u16) -> Result<TcpStream, String> {
-    let no_host = || format!("dial tcp: lookup {host}: no such host");
-    let mut cause = no_host();
-    for address in tokio::net::lookup_host((host, port)).await.map_err(|_| no_host())? {
-        match TcpStream::connect(address).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => cause = format!("dial tcp {address}: connect: {}", os_error_text(&error)),
-        }
-    }
-    Err(cause)
-}
-
 /// Request in progress.
 struct Call<'a> {
     client: &'a Client,
@@ -388,6 +388,9 @@ impl Call<'_> {
             .body(body)
             .map_err(|error| self.broken(&error))?;
         request.headers_mut().extend(self.client.headers.clone());
+        if let Some(token) = self.client.token.as_ref().and_then(SharedToken::current) {
+            request.headers_mut().insert("x-consul-token", token);
+        }
         if let (Way::Plain, Some(proxy)) = (&self.client.shared.way, self.proxy().map_err(|error| self.broken(&error))?)
         {
             proxy.address(&mut request);
@@ -433,11 +436,11 @@ impl Call<'_> {
         let (host, port) = shared.endpoint();
         let proxy = self.proxy()?;
         let mut stream = match proxy {
-            Some(proxy) => dial(&proxy.host, proxy.port).await.map_err(|cause| format!("proxyconnect tcp: {cause}"))?,
-            None => dial(host, port).await?,
+            Some(proxy) => dial_within(CONNECT_TIMEOUT, &proxy.host, proxy.port)
+                .await
+                .map_err(|cause| format!("proxyconnect tcp: {cause}"))?,
+            None => dial_within(CONNECT_TIMEOUT, host, port).await?,
         };
-        // Disables Nagle's algorithm, which would delay small requests. A failure only affects performance.
-        let _ = stream.set_nodelay(true);
         let Way::Tls(config, server_name) = &shared.way else { return Ok(Box::new(stream)) };
         if let Some(proxy) = proxy {
             proxy.tunnel(&mut stream, host, port).await?;

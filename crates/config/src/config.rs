@@ -558,6 +558,13 @@ impl Config {
         with_port(&self.addresses.https, self.ports.https.filter(|_| has_identity))
     }
 
+    /// Addresses on which a client agent serves proxies with TLS; empty without a certificate.
+    #[must_use]
+    pub fn xds_tls_addrs(&self) -> &[SocketAddr] {
+        let has_identity = self.tls.grpc.has_identity() || self.introduction.by.is_some();
+        if has_identity { &self.xds.tls_addrs } else { &[] }
+    }
+
     /// Addresses that DNS listens on; empty when it is off.
     #[must_use]
     pub fn dns_addrs(&self) -> Vec<SocketAddr> {
@@ -565,7 +572,7 @@ impl Config {
     }
 }
 
-fn with_port(ips: &[IpAddr], port: Option<u16>) -> Vec<SocketAddr> {
+pub(crate) fn with_port(ips: &[IpAddr], port: Option<u16>) -> Vec<SocketAddr> {
     port.map(|port| ips.iter().map(|ip| SocketAddr::new(*ip, port)).collect()).unwrap_or_default()
 }
 

@@ -3,11 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 
 use crate::read::Reader;
+use crate::xds::{TLS_ADDRESSES, TLS_PORT, listen_addresses};
 
 /// Port of gRPC with TLS on a server that says nothing else.
 const DEFAULT_PORT: u16 = 8503;
-
-const PORT: &str = "ports.grpc_tls";
 
 /// Cluster peering.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,11 +21,9 @@ pub struct Peering {
 
 /// `has_mesh` is whether there is a certificate authority, without which peers cannot connect.
 pub(crate) fn peering(reader: &mut Reader<'_>, client_addrs: &[IpAddr], has_mesh: bool) -> Peering {
-    let (enabled, is_port_given) = (reader.flag("peering.enabled"), reader.is_set(PORT));
-    let port = if is_port_given { reader.port(PORT) } else { Some(DEFAULT_PORT) };
+    let (enabled, is_port_given) = (reader.flag("peering.enabled"), reader.is_set(TLS_PORT));
+    let port = if is_port_given { reader.port(TLS_PORT) } else { Some(DEFAULT_PORT) };
     let port = port.filter(|port| *port > 0 && enabled && has_mesh && reader.flag("server"));
-    let given = reader.ips("addresses.grpc_tls");
-    let ips = if given.is_empty() { client_addrs } else { &given };
-    let addrs = port.into_iter().flat_map(|port| ips.iter().map(move |ip| SocketAddr::new(*ip, port))).collect();
+    let addrs = listen_addresses(reader, TLS_ADDRESSES, port, client_addrs);
     Peering { enabled, addrs, is_port_given }
 }

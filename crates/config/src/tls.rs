@@ -14,6 +14,8 @@ pub struct Tls {
     pub https: TlsProtocol,
     /// RPC with and between servers.
     pub internal_rpc: TlsProtocol,
+    /// Connections of Envoy proxies to a client agent.
+    pub grpc: TlsProtocol,
     /// Require server certificates to be valid for `server.<datacenter>.<domain>`.
     pub verify_server_hostname: bool,
     /// Name that checks with this agent's TLS want to see instead of the host's; empty for the host's.
@@ -99,13 +101,16 @@ const FLAT: Keys = Keys {
 const DEFAULTS: Keys = keys!("defaults");
 const HTTPS: Keys = keys!("https");
 const INTERNAL_RPC: Keys = keys!("internal_rpc");
+const GRPC: Keys = keys!("grpc");
 
 /// Reads and checks all of it.
 pub(crate) fn tls(reader: &mut Reader<'_>) -> Tls {
     let mut https = protocol(reader, &HTTPS, "verify_incoming_https");
     let mut internal_rpc = protocol(reader, &INTERNAL_RPC, "verify_incoming_rpc");
+    let mut grpc = protocol(reader, &GRPC, "verify_incoming");
     https.handshake_timeout = reader.positive_duration("limits.https_handshake_timeout");
     internal_rpc.handshake_timeout = reader.positive_duration("limits.rpc_handshake_timeout");
+    grpc.handshake_timeout = https.handshake_timeout;
     let verify_server_hostname = reader
         .some_flag("tls.internal_rpc.verify_server_hostname")
         .or_else(|| reader.some_flag("tls.defaults.verify_server_hostname"))
@@ -119,6 +124,7 @@ pub(crate) fn tls(reader: &mut Reader<'_>) -> Tls {
     Tls {
         https,
         internal_rpc,
+        grpc,
         verify_server_hostname,
         server_name: reader.text("server_name"),
         for_checks: reader.flag("enable_agent_tls_for_checks"),

@@ -61,6 +61,10 @@ pub(crate) fn validate(
     if config.ports.https.is_some() && config.https_addrs().is_empty() {
         warnings.push("ports.https is set, but there is no cert_file and key_file: HTTPS stays off".to_owned());
     }
+    if config.xds.tls_addrs != config.xds_tls_addrs() {
+        warnings
+            .push("ports.grpc_tls is set, but there is no cert_file and key_file: the port stays closed".to_owned());
+    }
     let problems = reader.into_problems();
     (problems.is_empty().then_some(config), problems)
 }

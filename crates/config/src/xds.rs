@@ -2,23 +2,39 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use crate::config::with_port;
 use crate::read::Reader;
 
 const PORT: &str = "ports.grpc";
+pub(crate) const TLS_PORT: &str = "ports.grpc_tls";
+pub(crate) const TLS_ADDRESSES: &str = "addresses.grpc_tls";
 
 /// Configuration of Envoy proxies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Xds {
     /// Addresses on which proxies get their configuration; empty where none do.
     pub addrs: Vec<SocketAddr>,
+    /// The same with TLS, on a client agent. Servers use those for peered clusters.
+    pub tls_addrs: Vec<SocketAddr>,
     /// The port was configured explicitly, so the agent must not start without it.
     pub is_port_given: bool,
 }
 
 pub(crate) fn xds(reader: &mut Reader<'_>, client_addrs: &[IpAddr]) -> Xds {
-    let port = reader.port(PORT).filter(|port| *port > 0);
-    let given = reader.ips("addresses.grpc");
-    let ips = if given.is_empty() { client_addrs } else { &given };
-    let addrs = port.into_iter().flat_map(|port| ips.iter().map(move |ip| SocketAddr::new(*ip, port))).collect();
-    Xds { addrs, is_port_given: reader.is_given(PORT) }
+    let (port, tls_port) = (reader.port(PORT), reader.port(TLS_PORT));
+    let tls_port = tls_port.filter(|_| !reader.flag("server"));
+    let addrs = listen_addresses(reader, "addresses.grpc", port, client_addrs);
+    let tls_addrs = listen_addresses(reader, TLS_ADDRESSES, tls_port, client_addrs);
+    Xds { addrs, tls_addrs, is_port_given: reader.is_given(PORT) }
+}
+
+/// Returns the addresses for a port: those of the setting, or `client_addrs`.
+pub(crate) fn listen_addresses(
+    reader: &mut Reader<'_>,
+    key: &'static str,
+    port: Option<u16>,
+    client_addrs: &[IpAddr],
+) -> Vec<SocketAddr> {
+    let given = reader.ips(key);
+    with_port(if given.is_empty() { client_addrs } else { &given }, port)
 }

@@ -75,37 +75,59 @@ pub struct Signing<'a> {
     pub now: SystemTime,
 }
 
+/// Contents of a CSR.
+pub(super) struct Parsed {
+    pub key: SubjectPublicKeyInfo,
+    pub uris: Vec<String>,
+    pub names: Vec<SanType>,
+}
+
+/// Parses a CSR in PEM format and verifies its signature.
+pub(super) fn parse(pem: &str) -> Result<Parsed, CaError> {
+    let wrong = |text: String| CaError::Request(text);
+    if pem.len() > REQUEST_BYTES_MAX {
+        return Err(wrong(format!("the CSR is longer than {REQUEST_BYTES_MAX} bytes")));
+    }
+    let block = Pem::iter_from_buffer(pem.as_bytes()).filter_map(Result::ok).next();
+    let block = block.filter(|block| block.label.ends_with("CERTIFICATE REQUEST"));
+    let block = block.ok_or_else(|| wrong("no PEM-encoded data found".to_owned()))?;
+    let (_, request) = X509CertificationRequest::from_der(&block.contents)
+        .map_err(|error| wrong(format!("cannot parse the CSR: {error}")))?;
+    request.verify_signature().map_err(|_| wrong("the CSR is not signed with its own key".to_owned()))?;
+    let key = SubjectPublicKeyInfo::from_der(request.certification_request_info.subject_pki.raw)?;
+    let (mut uris, mut names) = (Vec::new(), Vec::new());
+    for extension in request.requested_extensions().into_iter().flatten() {
+        let ParsedExtension::SubjectAlternativeName(found) = extension else { continue };
+        for name in &found.general_names {
+            match name {
+                GeneralName::URI(uri) => uris.push((*uri).to_owned()),
+                GeneralName::DNSName(name) => names.push(SanType::DnsName(Ia5String::try_from(*name)?)),
+                GeneralName::IPAddress(bytes) => names.extend(address(bytes).map(SanType::IpAddress)),
+                _ => {}
+            }
+        }
+    }
+    Ok(Parsed { key, uris, names })
+}
+
+/// Returns the certificate that signs others, and the certificates between it and the roots, in PEM format.
+fn issuer(ca: &MeshCa) -> Result<(Issuer<'static, KeyPair>, Vec<String>), CaError> {
+    let active = ca.active_root().filter(|_| !ca.private_key.is_empty()).ok_or(CaError::NoRoot)?;
+    let own = Some(&ca.intermediate_cert).filter(|pem| !pem.is_empty());
+    let issuer = Issuer::from_ca_cert_pem(own.unwrap_or(&active.root_cert), keys::read(&ca.private_key)?)?;
+    let chain = own.into_iter().chain(active.intermediate_certs.iter().flatten());
+    Ok((issuer, chain.cloned().collect()))
+}
+
 impl SigningRequest {
     /// Parses a CSR in PEM format.
     ///
     /// # Errors
     /// If it is invalid, or identifies neither a service nor an agent.
     pub fn read(pem: &str) -> Result<Self, CaError> {
-        let wrong = |text: String| CaError::Request(text);
-        if pem.len() > REQUEST_BYTES_MAX {
-            return Err(wrong(format!("the CSR is longer than {REQUEST_BYTES_MAX} bytes")));
-        }
-        let block = Pem::iter_from_buffer(pem.as_bytes()).filter_map(Result::ok).next();
-        let block = block.filter(|block| block.label.ends_with("CERTIFICATE REQUEST"));
-        let block = block.ok_or_else(|| wrong("no PEM-encoded data found".to_owned()))?;
-        let (_, request) = X509CertificationRequest::from_der(&block.contents)
-            .map_err(|error| wrong(format!("cannot parse the CSR: {error}")))?;
-        request.verify_signature().map_err(|_| wrong("the CSR is not signed with its own key".to_owned()))?;
-        let key = SubjectPublicKeyInfo::from_der(request.certification_request_info.subject_pki.raw)?;
-        let (mut uris, mut names) = (Vec::new(), Vec::new());
-        for extension in request.requested_extensions().into_iter().flatten() {
-            let ParsedExtension::SubjectAlternativeName(found) = extension else { continue };
-            for name in &found.general_names {
-                match name {
-                    GeneralName::URI(uri) => uris.push(*uri),
-                    GeneralName::DNSName(name) => names.push(SanType::DnsName(Ia5String::try_from(*name)?)),
-                    GeneralName::IPAddress(bytes) => names.extend(address(bytes).map(SanType::IpAddress)),
-                    _ => {}
-                }
-            }
-        }
-        let [uri] = uris[..] else {
-            return Err(wrong(format!("CSR SAN contains an invalid number of URIs: {}", uris.len())));
+        let Parsed { key, uris, names } = parse(pem)?;
+        let [uri] = &uris[..] else {
+            return Err(CaError::Request(format!("CSR SAN contains an invalid number of URIs: {}", uris.len())));
         };
         Ok(Self { identity: Identity::parse(uri)?, key, names })
     }
@@ -121,9 +143,8 @@ impl SigningRequest {
     /// # Errors
     /// If it belongs to another trust domain or datacenter, or if signing fails.
     pub fn sign(&self, ca: &MeshCa, signing: &Signing<'_>) -> Result<IssuedCertificate, CaError> {
-        let active = ca.active_root().filter(|_| !ca.private_key.is_empty()).ok_or(CaError::NoRoot)?;
+        let (issuer, chain) = issuer(ca)?;
         self.check_place(ca, signing.datacenter)?;
-        let issuer = Issuer::from_ca_cert_pem(&active.root_cert, keys::read(&ca.private_key)?)?;
         let uri = self.identity.uri();
         let common_name = match &self.identity {
             Identity::Service { name, .. } => format!("{}.svc.default", plain(name)),
@@ -142,7 +163,6 @@ impl SigningRequest {
         set_validity(&mut params, not_before, not_after);
         params.key_identifier_method = KeyIdMethod::PreSpecified(keys::id(&self.key));
         let certificate = params.signed_by(&self.key, &issuer)?;
-        let chain = active.intermediate_certs.iter().flatten().cloned();
         let mut issued = IssuedCertificate {
             serial_number: colons(&serial.to_be_bytes()),
             cert_pem: std::iter::once(certificate.pem()).chain(chain).collect(),
@@ -209,8 +229,7 @@ pub struct ServerCertificate {
 /// # Errors
 /// If there is no active root, or the name cannot be encoded.
 pub fn server_certificate(ca: &MeshCa, name: &str, serial: u64, now: SystemTime) -> Result<ServerCertificate, CaError> {
-    let active = ca.active_root().filter(|_| !ca.private_key.is_empty()).ok_or(CaError::NoRoot)?;
-    let issuer = Issuer::from_ca_cert_pem(&active.root_cert, keys::read(&ca.private_key)?)?;
+    let (issuer, chain) = issuer(ca)?;
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let mut params =
         params(&format!("server.{}", domain_name(&ca.cluster_id)), &format!("spiffe://{}", ca.trust_domain()))?;
@@ -219,7 +238,6 @@ pub fn server_certificate(ca: &MeshCa, name: &str, serial: u64, now: SystemTime)
     let life = CaSettings::read(&ca.config).unwrap_or_default().leaf_ttl;
     set_validity(&mut params, now - BACKDATE, now + life);
     let certificate = params.signed_by(&key, &issuer)?;
-    let chain = active.intermediate_certs.iter().flatten().cloned();
     Ok(ServerCertificate {
         chain_pem: std::iter::once(certificate.pem()).chain(chain).collect(),
         key_pem: key.serialize_pem(),

@@ -2,9 +2,11 @@
 //! signs the certificates of services and agents. It has no state: its results are stored in the replicated state.
 //!
 //! `settings` parses the configuration, `keys` handles private keys, `root` creates roots, `identity` contains the
-//! subject of a certificate, and `leaf` creates and signs certificate signing requests.
+//! subject of a certificate, `leaf` creates and signs certificate signing requests, and `intermediate` is the authority of
+//! secondary datacenters.
 
 mod identity;
+mod intermediate;
 mod keys;
 mod leaf;
 mod root;
@@ -17,6 +19,7 @@ use rcgen::CertificateParams;
 use state::{Command, PutMeshCa, View};
 
 pub use identity::Identity;
+pub use intermediate::{PrimaryRoots, adopt, is_current, new_intermediate, sign_intermediate};
 pub use leaf::{IssuedCertificate, ServerCertificate, Signing, SigningRequest, new_request, server_certificate};
 pub use root::check_pair;
 pub use settings::{CaChange, CaSettings, default_config};
@@ -66,12 +69,16 @@ pub fn initialize(
     now: SystemTime,
 ) -> Result<Option<Command>, CaError> {
     let old = view.mesh_ca();
-    if old.is_some_and(|ca| ca.active_root().is_some()) {
+    if old.is_some_and(|ca| ca.active_root().is_some() && ca.intermediate_cert.is_empty()) {
         return Ok(None);
     }
     let config = settings::with_defaults(given);
     let settings = CaSettings::read(&config)?;
     let mut ca = old.map(|ca| MeshCa::clone(ca)).unwrap_or_default();
+    if !ca.intermediate_cert.is_empty() {
+        // It was a secondary datacenter, which cannot sign a root.
+        (ca.private_key, ca.intermediate_cert) = (String::new(), String::new());
+    }
     if ca.cluster_id.is_empty() {
         ca.cluster_id = settings.cluster_id.clone().unwrap_or(new_cluster_id);
     }
@@ -97,6 +104,13 @@ pub fn change(view: &View, change: &CaChange, now: SystemTime) -> Result<Command
     ca.config = change.config.clone();
     ca.state = settings.state.clone();
     ca.force_without_cross_signing = change.force_without_cross_signing;
+    if !old.intermediate_cert.is_empty() {
+        if !settings.private_key.is_empty() || !settings.root_cert.is_empty() {
+            let text = "the root belongs to the primary datacenter: change PrivateKey and RootCert there";
+            return Err(CaError::Settings(text.to_owned()));
+        }
+        return Ok(put(old.modify_index, ca));
+    }
     let is_same = (&before.private_key, &before.root_cert) == (&settings.private_key, &settings.root_cert);
     if !is_same || ca.active_root().is_none() {
         root::add(&mut ca, &settings, !change.force_without_cross_signing, now)?;

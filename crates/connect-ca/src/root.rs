@@ -101,7 +101,7 @@ pub fn check_pair(certificate: &str, private_key: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn certificate_block(pem: &str) -> Option<Pem> {
+pub(super) fn certificate_block(pem: &str) -> Option<Pem> {
     Pem::iter_from_buffer(pem.as_bytes()).filter_map(Result::ok).find(|block| block.label == "CERTIFICATE")
 }
 
@@ -178,7 +178,11 @@ fn subject(certificate: &X509Certificate<'_>) -> Result<DistinguishedName, CaErr
 }
 
 /// Returns the common parameters of CA certificates.
-fn authority_params(cluster_id: &str, name: DistinguishedName, id: Vec<u8>) -> Result<CertificateParams, CaError> {
+pub(super) fn authority_params(
+    cluster_id: &str,
+    name: DistinguishedName,
+    id: Vec<u8>,
+) -> Result<CertificateParams, CaError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = name;
     params.subject_alt_names = vec![SanType::URI(Ia5String::try_from(format!("spiffe://{cluster_id}.consul"))?)];

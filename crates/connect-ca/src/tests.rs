@@ -200,3 +200,74 @@ fn a_request_with_several_identities_is_refused() {
         assert!(error.contains(&format!("invalid number of URIs: {count}")), "{error}");
     }
 }
+
+/// Has the authority of a secondary datacenter signed by the primary one.
+fn join(primary: &MeshCa, store: &mut Store, index: u64) -> MeshCa {
+    let roots = PrimaryRoots { trust_domain: primary.trust_domain(), roots: primary.roots.clone() };
+    let now = SystemTime::now();
+    assert!(!is_current(&store.reader().view(), &roots, now));
+    let (key, request) = new_intermediate(&roots).expect("a request");
+    let certificate = sign_intermediate(primary, &request, 5, now).expect("signed");
+    let command = adopt(&store.reader().view(), &roots, (key, certificate), &json!({"LeafCertTTL": "1h"}), now);
+    let ca = apply(store, index, &command);
+    assert!(is_current(&store.reader().view(), &roots, now));
+    assert!(!is_current(&store.reader().view(), &roots, now + DAY * 200), "it must be renewed in time");
+    ca
+}
+
+#[test]
+fn services_of_a_secondary_datacenter_have_certificates_of_the_primary_root() {
+    let (mut store, first) = begin();
+    let mut secondary = Store::new();
+    let ca = join(&first, &mut secondary, 1);
+    assert_eq!((ca.trust_domain(), &ca.roots), (first.trust_domain(), &first.roots));
+    let leaf = sign(&ca, &service(&ca, "web"), &[]).expect("signed");
+    assert!(is_chain(&[&leaf.cert_pem, &first.active_root().expect("a root").root_cert]));
+    assert_eq!(leaf.cert_pem.matches("BEGIN CERTIFICATE").count(), 2, "with the intermediate certificate");
+
+    let key = keys::generate(Some(256)).expect("a key").serialize_pem();
+    let rotated = changed(&mut store, 2, json!({"PrivateKey": key}));
+    let ca = join(&rotated, &mut secondary, 2);
+    let leaf = sign(&ca, &service(&ca, "web"), &[]).expect("signed");
+    assert!(is_chain(&[&leaf.cert_pem, &first.active_root().expect("a root").root_cert]), "for those that lag behind");
+
+    let view = secondary.reader().view();
+    let wanted = CaChange { provider: PROVIDER.to_owned(), config: json!({"PrivateKey": key}), ..CaChange::default() };
+    assert!(change(&view, &wanted, SystemTime::now()).unwrap_err().to_string().contains("primary datacenter"));
+    let (_, request) = new_intermediate(&PrimaryRoots { trust_domain: ca.trust_domain(), roots: ca.roots.clone() })
+        .expect("a request");
+    assert!(sign_intermediate(&ca, &request, 1, SystemTime::now()).is_err(), "only the primary one signs");
+    assert!(
+        sign_intermediate(
+            &rotated,
+            &new_request(&service(&ca, "web"), &[], &[]).expect("a request").1,
+            1,
+            SystemTime::now()
+        )
+        .is_err()
+    );
+}
+
+#[test]
+fn a_datacenter_changes_between_primary_and_secondary() {
+    let (_, first) = begin();
+    let mut store = Store::new();
+    let own = initialize(
+        &store.reader().view(),
+        &json!({}),
+        "22222222-2222-3333-4444-555555555555".into(),
+        SystemTime::now(),
+    );
+    let before = apply(&mut store, 1, &own.expect("settings").expect("a command"));
+    let ca = join(&first, &mut store, 2);
+    assert_eq!(ca.roots.len(), 2, "services trust the certificates from before");
+    assert_eq!(ca.active_root().map(|root| &root.id), first.active_root().map(|root| &root.id));
+    let later = SystemTime::now() + DAY * 7;
+    let pruned = prune(&store.reader().view(), later).expect("the old root is not needed any more");
+    let ids = |ca: &MeshCa| ca.roots.iter().map(|root| root.id.clone()).collect::<Vec<_>>();
+    assert_eq!(ids(&apply(&mut store, 3, &pruned)), ids(&first));
+    let alone = initialize(&store.reader().view(), &json!({}), String::new(), later).expect("settings");
+    let ca = apply(&mut store, 4, &alone.expect("its own root"));
+    assert!(ca.active_root().is_some_and(|root| root.id != before.roots[0].id && root.id != first.roots[0].id));
+    assert!(sign(&ca, &service(&ca, "web"), &[]).is_ok());
+}

@@ -1,8 +1,9 @@
-//! Minimal DER decoder for public keys.
+//! Minimal DER decoder and encoder for public keys.
 
 /// DER tags.
 pub const INTEGER: u8 = 0x02;
 pub const BIT_STRING: u8 = 0x03;
+pub const NULL: u8 = 0x05;
 pub const OBJECT_ID: u8 = 0x06;
 pub const SEQUENCE: u8 = 0x30;
 
@@ -50,4 +51,22 @@ impl<'a> Reader<'a> {
 pub fn without_zeros(bytes: &[u8]) -> &[u8] {
     let zeros = bytes.iter().take_while(|byte| **byte == 0).count();
     &bytes[zeros..]
+}
+
+/// Encodes an element. Its content must be shorter than 64 KiB, as that of any supported key is.
+pub fn element(tag: u8, content: &[u8]) -> Vec<u8> {
+    let [high, low] = u16::try_from(content.len()).unwrap_or(u16::MAX).to_be_bytes();
+    let length: &[u8] = match (high, low) {
+        (0, 0..0x80) => &[low],
+        (0, _) => &[0x81, low],
+        _ => &[0x82, high, low],
+    };
+    [&[tag], length, content].concat()
+}
+
+/// Encodes a positive integer without leading zeros.
+pub fn integer(bytes: &[u8]) -> Vec<u8> {
+    // Without the zero, the number would be negative.
+    let is_negative = bytes.first().is_none_or(|first| *first >= 0x80);
+    element(INTEGER, &if is_negative { [&[0], bytes].concat() } else { bytes.to_vec() })
 }

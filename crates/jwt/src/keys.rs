@@ -72,6 +72,26 @@ impl PublicKey {
         key.if_strong()
     }
 
+    /// Returns the key as a PEM file, which [`Self::from_pem`] reads.
+    #[must_use]
+    pub fn to_pem(&self) -> String {
+        let object = |id: &[u8]| der::element(der::OBJECT_ID, id);
+        let (algorithm, key) = match self {
+            Self::Rsa(n, e) => {
+                let numbers = [der::integer(n), der::integer(e)].concat();
+                ([object(RSA_ID), der::element(der::NULL, &[])].concat(), der::element(der::SEQUENCE, &numbers))
+            }
+            Self::P256(point) => ([object(EC_ID), object(P256_ID)].concat(), point.clone()),
+            Self::P384(point) => ([object(EC_ID), object(P384_ID)].concat(), point.clone()),
+            Self::Ed25519(key) => (object(ED25519_ID), key.clone()),
+        };
+        let key = der::element(der::BIT_STRING, &[&[0], &key[..]].concat());
+        let info = der::element(der::SEQUENCE, &[der::element(der::SEQUENCE, &algorithm), key].concat());
+        let text = STANDARD.encode(info);
+        let lines: Vec<&str> = (0..text.len()).step_by(64).map(|at| &text[at..text.len().min(at + 64)]).collect();
+        format!("-----BEGIN PUBLIC KEY-----\n{}\n-----END PUBLIC KEY-----\n", lines.join("\n"))
+    }
+
     fn if_strong(self) -> Result<Self, JwtError> {
         match &self {
             Self::Rsa(n, _) if n.len() * 8 < RSA_BITS_MIN => Err(JwtError::Key(format!(
@@ -182,6 +202,12 @@ impl Keys {
             return Err(wrong("it has no supported signature key".to_owned()));
         }
         Ok(Self(keys))
+    }
+
+    /// Returns the keys as PEM files, without their IDs.
+    #[must_use]
+    pub fn to_pem(&self) -> Vec<String> {
+        self.0.iter().map(|(_, key)| key.to_pem()).collect()
     }
 
     /// Verifies a token and returns its claims. If the token has a key ID, only the key with this ID and keys without

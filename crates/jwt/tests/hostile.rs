@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jwt::{Algorithm, Expectations, JwtError, Keys, Mappings, PublicKey, TOKEN_BYTES_MAX, Unverified, check_claims};
 use proptest::prelude::*;
-use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ED25519, PublicKeyData as _};
+use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519, PublicKeyData as _};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _};
 use serde_json::{Value, json};
@@ -138,6 +138,32 @@ fn ed25519_keys_and_certificates_are_read() {
     for bad in ["", "foo", "-----BEGIN PUBLIC KEY-----\n!\n-----END PUBLIC KEY-----", &pair.serialize_pem()] {
         assert!(PublicKey::from_pem(bad).is_err());
     }
+}
+
+/// Public key that OpenSSL has written.
+const RSA: &str = "\
+-----BEGIN PUBLIC KEY-----
+MIIBIjANBgkqhkiG9w0BAQEFAAOCAQ8AMIIBCgKCAQEAoWnS+TMJFWeGTSZ/XSoQ
+jLfzCxNXyoGKyJ77l/23bJlR6Ku7O8SX0uPND40i9Ki/Tr7d3X6cgEcFoXFC8MQo
+pVGcphE6/DNX4b92wyL5uS7vBmLmnWuqH2g/rPTY4NzcoAuiMkIr3x2JGAhBN+IO
+5wUoWqC3hIo9R5yZ+UqTEYtI5rWRc2xP7SJpAqZiF4MN08d5o3PpvNe58WGEk3Yq
+BzTlgnMlUCaTsNU32ZfWWITqwvv0nN4yQMIZ+lbxgp+w9lZWrjzTIonWEVWZMCJ5
+a/HFS6mJHh3RXCrDGhMh3bSXvYCba/Z3wjX02q7apTBWzy4yYKzOUPhMLa4LN6bo
+gwIDAQAB
+-----END PUBLIC KEY-----
+";
+
+#[test]
+fn keys_are_written_as_openssl_writes_them() {
+    let generated = [&PKCS_ECDSA_P256_SHA256, &PKCS_ECDSA_P384_SHA384, &PKCS_ED25519]
+        .map(|kind| KeyPair::generate_for(kind).expect("a key").public_key_pem().replace('\r', ""));
+    for pem in generated.iter().map(String::as_str).chain([RSA]) {
+        assert_eq!(PublicKey::from_pem(pem).expect("a key").to_pem(), pem);
+    }
+    let entry = json!({"kty": "EC", "crv": "P-256", "kid": "1", "x": encode([1; 32]), "y": encode([2; 32])});
+    let keys = Keys::from_jwks(json!({"keys": [entry]}).to_string().as_bytes()).expect("a key set").to_pem();
+    let point = [&[4][..], &[1; 32], &[2; 32]].concat();
+    assert_eq!(PublicKey::from_pem(&keys[0]), Ok(PublicKey::P256(point)));
 }
 
 #[test]

@@ -217,8 +217,7 @@ fn full_wait(cluster_size: usize, random: f64) -> Duration {
 
 /// Returns the retry delay after `failures` failures; `random` (0 to 1) adds jitter.
 fn retry_wait(failures: u32, random: f64) -> Duration {
-    let doubled = SYNC_RETRY_FIRST.saturating_mul(1 << failures.min(10)).min(SYNC_RETRY_MAX);
-    doubled.mul_f64(0.5 + random / 2.0)
+    backend::retry::pause(failures, SYNC_RETRY_FIRST, SYNC_RETRY_MAX).mul_f64(0.5 + random / 2.0)
 }
 
 #[cfg(test)]

@@ -24,6 +24,8 @@ mod kv_history;
 mod locality;
 mod member;
 mod mesh_ca;
+pub mod mesh_pod;
+mod mesh_traffic;
 mod meta;
 mod node;
 mod operator;
@@ -73,6 +75,7 @@ pub use kv_history::{KvHistoryLimits, KvVersion};
 pub use locality::Locality;
 pub use member::{AgentMember, MemberStatus};
 pub use mesh_ca::{CaRoot, MeshCa};
+pub use mesh_traffic::{Calls, MeshTraffic};
 pub use meta::{InvalidMeta, validate_meta};
 pub use node::Node;
 pub use operator::{RaftConfiguration, RaftServer};
@@ -82,8 +85,8 @@ pub use prepared_query::{
     NAME_PREFIX_MATCH, PreparedQuery, QueryDns, QueryExecution, QueryFailover, QueryTarget, QueryTemplate, ServiceQuery,
 };
 pub use proxy::{
-    API_GATEWAY, CONNECT_PROXY, Expose, ExposedPath, INGRESS_GATEWAY, MESH_GATEWAY, ProxySettings, TERMINATING_GATEWAY,
-    Upstream, shown_expose, shown_proxy,
+    ACCESS_LOG_FIELDS, API_GATEWAY, CONNECT_PROXY, ENVOY_VERSION, Expose, ExposedPath, INGRESS_GATEWAY, MESH_GATEWAY,
+    ProxySettings, TERMINATING_GATEWAY, Upstream, shown_expose, shown_proxy,
 };
 pub use quote::quoted;
 pub use register::{Deregistration, Registration};

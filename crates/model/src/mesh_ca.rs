@@ -56,8 +56,12 @@ pub struct MeshCa {
     pub force_without_cross_signing: bool,
     /// Roots, starting with the active one.
     pub roots: Vec<CaRoot>,
-    /// Private key of the active root in PEM format.
+    /// Private key of the active root, or of `intermediate_cert`, in PEM format.
     pub private_key: String,
+    /// In a secondary datacenter, the certificate that signs others, itself signed by the root of the primary one; in PEM
+    /// format. Empty elsewhere.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub intermediate_cert: String,
     /// Highest serial number used for a root.
     pub last_serial: u64,
     /// Time at which each root became inactive, by root ID; seconds since 1970.

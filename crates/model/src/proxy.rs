@@ -9,7 +9,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
 use crate::service::null_as_default;
-use crate::{Json, NodeService, ServiceName};
+use crate::{ChainGateway, Json, NodeService, ServiceName};
+
+/// Version of Envoy that the tests run.
+pub const ENVOY_VERSION: &str = "1.40.2";
 
 /// Service kind of a sidecar proxy.
 pub const CONNECT_PROXY: &str = "connect-proxy";
@@ -24,6 +27,32 @@ pub const API_GATEWAY: &str = "api-gateway";
 
 /// Default address of an upstream.
 const LOCAL_ADDRESS: &str = "127.0.0.1";
+
+/// Fields of a line in the access log of a proxy, with the command of Envoy for each.
+pub const ACCESS_LOG_FIELDS: [(&str, &str); 21] = [
+    ("start_time", "%START_TIME%"),
+    ("route_name", "%ROUTE_NAME%"),
+    ("method", "%REQ(:METHOD)%"),
+    ("path", "%REQ(X-ENVOY-ORIGINAL-PATH?:PATH)%"),
+    ("protocol", "%PROTOCOL%"),
+    ("response_code", "%RESPONSE_CODE%"),
+    ("response_flags", "%RESPONSE_FLAGS%"),
+    ("response_code_details", "%RESPONSE_CODE_DETAILS%"),
+    ("connection_termination_details", "%CONNECTION_TERMINATION_DETAILS%"),
+    ("bytes_received", "%BYTES_RECEIVED%"),
+    ("bytes_sent", "%BYTES_SENT%"),
+    ("duration", "%DURATION%"),
+    ("user_agent", "%REQ(USER-AGENT)%"),
+    ("request_id", "%REQ(X-REQUEST-ID)%"),
+    ("authority", "%REQ(:AUTHORITY)%"),
+    ("upstream_host", "%UPSTREAM_HOST%"),
+    ("upstream_cluster", "%UPSTREAM_CLUSTER%"),
+    ("downstream_remote_address", "%DOWNSTREAM_REMOTE_ADDRESS%"),
+    ("downstream_peer_uri", "%DOWNSTREAM_PEER_URI_SAN%"),
+    // `allowed` or `denied` by intentions that are only tried.
+    ("dry_run", "%DYNAMIC_METADATA(envoy.filters.http.rbac:shadow_engine_result)%"),
+    ("upstream_transport_failure_reason", "%UPSTREAM_TRANSPORT_FAILURE_REASON%"),
+];
 
 /// Proxy settings that Concord uses.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -53,6 +82,9 @@ pub struct ProxySettings {
     /// Paths that are exposed outside of the mesh.
     #[serde(deserialize_with = "null_as_default")]
     pub expose: Expose,
+    /// Use of mesh gateways for upstreams that do not specify it.
+    #[serde(deserialize_with = "null_as_default")]
+    pub mesh_gateway: ChainGateway,
 }
 
 /// Upstream service that a proxy provides on a local port.
@@ -75,6 +107,9 @@ pub struct Upstream {
     pub local_bind_port: i64,
     /// Unix socket to listen on, as an alternative to an address and port.
     pub local_bind_socket_path: String,
+    /// Use of mesh gateways.
+    #[serde(deserialize_with = "null_as_default")]
+    pub mesh_gateway: ChainGateway,
     /// True if the upstream was created from config entries, for transparent proxies that need no port.
     pub centrally_configured: bool,
 }

@@ -22,6 +22,22 @@ pub struct CheckServiceNode {
     pub checks: Vec<Arc<HealthCheck>>,
 }
 
+impl CheckServiceNode {
+    /// Returns host and port of the instance; from another datacenter, those for the WAN. `None` without a port.
+    #[must_use]
+    pub fn address(&self, is_remote: bool) -> Option<(&str, i64)> {
+        let (node, service) = (&*self.node, &*self.service);
+        let wan = || node.tagged_addresses.as_ref()?.get("wan").map(String::as_str);
+        let (host, port) = match service.tagged_addresses.get("wan").filter(|_| is_remote) {
+            Some(wan) => (wan.address.as_str(), wan.port),
+            None if !service.address.is_empty() => (service.address.as_str(), service.port),
+            None if is_remote => (wan().unwrap_or(&node.address), service.port),
+            None => (node.address.as_str(), service.port),
+        };
+        (port > 0).then_some((host, port))
+    }
+}
+
 /// Node with its service instances, in the format of `/v1/catalog/node/:node`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -10,6 +10,7 @@ pub mod catalog_sync;
 pub mod client_agent;
 pub mod cluster_ref;
 pub mod config_entry;
+pub mod crds;
 pub mod declared;
 pub mod dns;
 pub mod duration;
@@ -18,6 +19,7 @@ pub mod federation;
 pub mod intention;
 pub mod kv;
 pub mod lifecycle;
+pub mod mesh;
 pub mod operation;
 pub mod pod_template;
 pub mod resources;
@@ -45,6 +47,7 @@ pub use federation::{Federation, OtherCluster};
 pub use intention::ConsulIntention;
 pub use kv::ConsulKV;
 pub use lifecycle::{DeletionPolicy, Disruption, Metrics, Monitor, Recovery, Replace, Strategy, Update};
+pub use mesh::{Cni, Mesh, Plaintext, pod_names};
 pub use operation::ConsulOperation;
 pub use pod_template::PodTemplate;
 pub use resources::{Amount, Quantity, Resources, Toleration};
@@ -53,6 +56,8 @@ pub use server::{OnScaleDown, Server, Spread, Storage};
 pub use services::{ServiceType, Services};
 pub use status::{Condition, ConsulClusterStatus, DatacenterStatus, Operation, ServerStatus};
 
+/// Field manager of all objects that the operator applies, and their label `app.kubernetes.io/managed-by`.
+pub const MANAGER: &str = "concord-operator";
 /// Maximum length of a cluster name. Pod and revision labels that contain it must fit in 63 characters.
 pub const NAME_LENGTH_MAX: usize = 40;
 /// Maximum number of voting servers. More than seven reduce the write speed without a relevant gain in availability.
@@ -88,6 +93,7 @@ pub const SERVERS_MAX: i32 = 7;
 #[schemars(extend("x-kubernetes-validations" = rules(&[
     ("self.datacenter == oldSelf.datacenter", "spec.datacenter cannot be changed"),
     ("self.tls.mode != 'None' || self.tls.http == 'Plain'", "spec.tls.http needs certificates: set spec.tls.mode"),
+    ("!self.mesh.enabled || self.client.enabled", "spec.mesh needs the client agents: set spec.client.enabled"),
     ("!has(self.federation.primaryDatacenter) || self.federation.primaryDatacenter != self.datacenter", "spec.federation.primaryDatacenter must be another one than spec.datacenter"),
     ("!has(self.federation.primaryDatacenter) || !(has(self.gossip.secretRef) || has(self.gossip.rotationInterval))", "the gossip key is that of spec.federation.primaryDatacenter: spec.gossip.secretRef and spec.gossip.rotationInterval belong there"),
 ])))]
@@ -135,6 +141,8 @@ pub struct ConsulClusterSpec {
     pub tls: Tls,
     /// Access control.
     pub acl: Acl,
+    /// Service mesh for pods.
+    pub mesh: Mesh,
     /// Rolling updates of the servers.
     pub update: Update,
     /// Disruption budget, for example when a node is drained.
@@ -246,6 +254,7 @@ impl Default for ConsulClusterSpec {
             update: Update::default(),
             disruption: Disruption::default(),
             recovery: Recovery::default(),
+            mesh: Mesh::default(),
             metrics: Metrics::default(),
         }
     }

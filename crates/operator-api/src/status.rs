@@ -56,6 +56,9 @@ pub struct ConsulClusterStatus {
     pub datacenters: Vec<DatacenterStatus>,
     /// Addresses of the cluster inside Kubernetes.
     pub endpoints: Endpoints,
+    /// Service mesh, if it is enabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mesh: Option<MeshStatus>,
     /// ConfigMap with the block for CoreDNS, if you have to add it manually.
     #[serde(rename = "coreDNSSnippet", skip_serializing_if = "Option::is_none")]
     pub core_dns_snippet: Option<String>,
@@ -138,6 +141,28 @@ pub struct DatacenterStatus {
     pub servers: i32,
     /// Number of servers that respond.
     pub alive: i32,
+}
+
+/// Status of the service mesh.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct MeshStatus {
+    /// Number of callers from outside of the mesh in the last hour. If it is 0, `spec.mesh.plaintext` can be `Refused`.
+    pub outside_callers_count: i64,
+    /// The callers with the most connections.
+    pub outside_callers: Vec<OutsideCaller>,
+}
+
+/// Caller from outside of the mesh.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct OutsideCaller {
+    /// Namespace and name of the pod, or address of another caller.
+    pub source: String,
+    /// Called service.
+    pub service: String,
+    /// Number of new connections in the last hour.
+    pub connections: i64,
 }
 
 /// Addresses inside Kubernetes.

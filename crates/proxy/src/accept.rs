@@ -1,8 +1,10 @@
-//! Accepts connections, for both kinds of listeners.
+//! Accepts connections, for all listeners.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -11,9 +13,9 @@ use tokio_util::task::TaskTracker;
 
 use crate::limits::{ACCEPT_PAUSE, CONNECTIONS_MAX};
 
-/// Accepts connections until `stop` is cancelled. Each is handled in a task of its own, and at most [`CONNECTIONS_MAX`] are
+/// Accepts connections until `stop` is cancelled. Each is handled in a separate task, and at most [`CONNECTIONS_MAX`] are
 /// open at a time.
-pub(crate) async fn accept<F>(
+pub async fn accept<F>(
     connections: &TaskTracker,
     socket: &TcpListener,
     stop: &CancellationToken,
@@ -26,7 +28,11 @@ pub(crate) async fn accept<F>(
         let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
         let accepted = tokio::select! {
             accepted = socket.accept() => accepted,
-            () = stop.cancelled() => return,
+            // The system resets connections that wait when a listener is closed.
+            () = stop.cancelled() => match next_waiting(socket) {
+                Some(accepted) => accepted,
+                None => return,
+            },
         };
         match accepted {
             Ok((stream, address)) => {
@@ -43,4 +49,15 @@ pub(crate) async fn accept<F>(
             }
         }
     }
+}
+
+/// Returns a connection that waits to be accepted, if any.
+fn next_waiting(socket: &TcpListener) -> Option<io::Result<(TcpStream, SocketAddr)>> {
+    let (stream, address) = SockRef::from(socket).accept().ok()?;
+    let accepted = || {
+        stream.set_nonblocking(true)?;
+        let address = address.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
+        Ok((TcpStream::from_std(stream.into())?, address))
+    };
+    Some(accepted())
 }

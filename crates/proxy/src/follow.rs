@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use crate::limits::{RETRY_FIRST, RETRY_MAX};
 
 /// A resource of the API.
-pub(crate) struct Resource<'a> {
+pub struct Resource<'a> {
     /// Path without the name.
     pub path: &'a str,
     /// Name below the path; may be empty.
@@ -21,14 +21,14 @@ pub(crate) struct Resource<'a> {
 }
 
 /// Returns the pause after a number of failures in a row.
-pub(crate) fn pause(failures: u32) -> Duration {
+pub fn pause(failures: u32) -> Duration {
     (RETRY_FIRST * 2_u32.saturating_pow(failures.saturating_sub(1).min(10)))
         .min(RETRY_MAX)
         .mul_f64(rand::random_range(0.75..1.0))
 }
 
 /// Passes each new state of a resource to `take`, and never ends. While the agent cannot be asked, nothing changes.
-pub(crate) async fn follow(client: &Client, resource: Resource<'_>, mut take: impl FnMut(Json)) {
+pub async fn follow(client: &Client, resource: Resource<'_>, mut take: impl FnMut(Json)) {
     let Resource { path, name, parameters, datacenter } = resource;
     let (mut index, mut failures) = (0, 0);
     loop {

@@ -1,74 +1,77 @@
 //! Connections of other proxies to the service.
 
-use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use crate::accept::accept;
-use crate::certificates::peer;
-use crate::limits::{HANDSHAKE_TIMEOUT, LOCAL_CONNECT_TIMEOUT};
-use crate::tunnel::{copy, tune};
+use crate::identity::{Identity, Refusal};
+use crate::limits::LOCAL_CONNECT_TIMEOUT;
+use crate::metrics::Purpose;
+use crate::monitor::Monitor;
 use crate::{Inbound, Proxy};
 
 /// Accepts connections until `stop` is cancelled.
 pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, settings: Inbound, stop: CancellationToken) {
-    let settings = Arc::new(settings);
+    let monitor = proxy.monitor(Purpose::Public);
+    let target: Arc<str> = settings.target.into();
     let handle = |stream, address| {
-        let (proxy, settings) = (Arc::clone(&proxy), Arc::clone(&settings));
+        let (identity, monitor, target) = (Arc::clone(&proxy.identity), monitor.clone(), Arc::clone(&target));
         async move {
-            if let Err(cause) = handle(&proxy, stream, &settings).await {
-                tracing::info!(target: "agent::proxy", %address, cause, "refused a connection");
-            }
+            let connect = |_| async move { Ok((connect(&target).await?, target.to_string())) };
+            log_refusal(address, handle(&identity, &monitor, (stream, address), connect).await);
         }
     };
     accept(&proxy.connections, &socket, &stop, handle).await;
 }
 
-async fn handle(proxy: &Proxy, stream: TcpStream, settings: &Inbound) -> Result<(), String> {
-    tune(&stream).map_err(|error| error.to_string())?;
-    let tls = proxy.certificates.current().await.ok_or("the proxy is stopping")?;
-    let accepted = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(Arc::clone(&tls.server)).accept(stream)).await;
-    let mut stream = match accepted.map_err(|_| "the TLS handshake timed out")? {
-        Ok(stream) => stream,
+/// Logs a connection that was refused.
+pub fn log_refusal(address: SocketAddr, handled: Result<(), Refusal>) {
+    match handled {
         // Health checks connect and say nothing.
-        Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(()),
-        Err(error) => return Err(format!("TLS: {error}")),
-    };
-    let caller = peer(stream.get_ref().1.peer_certificates())?;
-    if caller.trust_domain != tls.trust_domain {
-        return Err(format!("{} belongs to another mesh", caller.uri));
+        Ok(()) | Err(Refusal::Closed) => {}
+        Err(cause) => tracing::info!(target: "agent::proxy", %address, %cause, "refused a connection"),
     }
-    let admitted = proxy.intentions.admit(&caller).await.map_err(|error| {
-        format!("cannot ask the agent whether {} may connect to {}: {error}", caller.service, proxy.service)
+}
+
+/// Serves a connection of another proxy. `connect` reaches the local service for the server name that the caller has asked for,
+/// and returns its address.
+///
+/// # Errors
+/// When the connection is refused, or the service cannot be reached.
+pub async fn handle<C: Future<Output = Result<(TcpStream, String), String>> + Send>(
+    identity: &Identity,
+    monitor: &Monitor,
+    (stream, address): (TcpStream, SocketAddr),
+    connect: impl FnOnce(String) -> C,
+) -> Result<(), Refusal> {
+    let mut record = monitor.begin(address);
+    let mut accepted = identity.accept(stream).await.inspect_err(|refusal| record.refused(refusal))?;
+    record.allowed(&accepted.service);
+    record.entry.caller = std::mem::take(&mut accepted.caller);
+    record.entry.server_name = std::mem::take(&mut accepted.server_name);
+    let connected = connect(record.entry.server_name.clone()).await;
+    let (mut local, target) = connected.map_err(|cause| {
+        record.failed(&cause);
+        Refusal::Failed(cause)
     })?;
-    let Some(admission) = admitted else {
-        return Err(format!("no intention allows {} to connect to {}", caller.service, proxy.service));
-    };
-    let mut local = connect(settings).await?;
-    tokio::select! {
-        copied = copy(&mut stream, &mut local) => log(&caller.service, copied),
-        () = admission.denied.cancelled() => {}
+    record.connected(&target);
+    let denied = accepted.denied();
+    // An end that breaks is the business of the applications.
+    if denied.run_until_cancelled(record.copy(&mut accepted.stream, &mut local)).await.is_none() {
+        "an intention denies the caller now".clone_into(&mut record.entry.details);
     }
     Ok(())
 }
 
-async fn connect(settings: &Inbound) -> Result<TcpStream, String> {
-    let connected = timeout(LOCAL_CONNECT_TIMEOUT, TcpStream::connect(&settings.target)).await;
-    let target = &settings.target;
+async fn connect(target: &str) -> Result<TcpStream, String> {
+    let connected = timeout(LOCAL_CONNECT_TIMEOUT, TcpStream::connect(target)).await;
     let local = connected
         .map_err(|_| format!("the local service at {target} did not answer in time"))?
         .map_err(|error| format!("cannot connect to the local service at {target}: {error}"))?;
     local.set_nodelay(true).map_err(|error| error.to_string())?;
     Ok(local)
-}
-
-fn log(caller: &str, copied: std::io::Result<(u64, u64)>) {
-    match copied {
-        Ok((received, sent)) => tracing::debug!(target: "agent::proxy", caller, received, sent, "connection ended"),
-        Err(error) => tracing::debug!(target: "agent::proxy", caller, %error, "connection broke"),
-    }
 }

@@ -1,11 +1,12 @@
-//! The instances of an upstream, kept current: those of all targets of its discovery chain, or of a prepared query.
+//! The instances of an upstream, kept current: those of all targets of its discovery chain, or of a prepared query. Those in
+//! other datacenters can be behind mesh gateways.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use client::{Client, QueryOptions};
-use model::{ChainTarget, DiscoveryChain, Json};
+use model::{ChainTarget, CheckServiceNode, DiscoveryChain, Json};
 use rand::seq::SliceRandom as _;
 use serde::Deserialize as _;
 use tokio::sync::watch;
@@ -15,29 +16,42 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::chain;
 use crate::follow::{Resource, follow, pause};
 use crate::limits::{EJECTION, LOCAL_CONNECT_TIMEOUT, QUERY_INTERVAL, TRIES_MAX};
+use crate::server_name::Destination;
 use crate::settings::join;
 use crate::{Upstream, UpstreamKind};
 
-/// ID of the only target of a prepared query.
-const QUERY: &str = "";
+/// ID of the only target without a chain.
+const ONLY: &str = "";
+/// Filter expression for mesh gateways.
+const GATEWAYS: &str = "Service.Kind == \"mesh-gateway\"";
 
 /// A place to connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Instance {
-    /// `host:port` of its proxy, or of itself if it needs none.
+pub struct Instance {
+    /// `host:port` of its proxy, of itself if it needs none, or of a mesh gateway.
     pub address: String,
     /// Service that its certificate must name.
     pub service: String,
-    /// Its datacenter.
-    pub datacenter: String,
+    /// Server name by which gateways and other proxies choose the service; the trust domain may be missing.
+    pub server_name: String,
 }
 
 /// Instances for one connection.
-pub(crate) struct Candidates {
+pub struct Candidates {
     /// In the order in which they are tried.
     pub instances: Vec<Instance>,
     /// Time to connect to each.
     pub connect_timeout: Duration,
+}
+
+impl Candidates {
+    /// Returns instances in random order, of which a few are tried.
+    #[must_use]
+    pub fn in_random_order(mut instances: Vec<Instance>, connect_timeout: Duration) -> Self {
+        instances.shuffle(&mut rand::rng());
+        instances.truncate(TRIES_MAX);
+        Self { instances, connect_timeout }
+    }
 }
 
 #[derive(Default)]
@@ -50,20 +64,54 @@ struct State {
 
 /// The instances of one upstream.
 pub(crate) struct Instances {
+    client: Client,
+    /// Datacenter of the agent.
+    datacenter: String,
     state: Mutex<State>,
     /// Changes whenever instances were found.
     updates: watch::Sender<()>,
 }
 
 impl Instances {
-    /// Returns them with the task that keeps them current.
-    pub(crate) fn follow(client: Client, upstream: Upstream) -> (Arc<Self>, impl Future<Output = ()>) {
-        let instances = Arc::new(Self { state: Mutex::default(), updates: watch::Sender::new(()) });
+    fn new(client: Client, datacenter: String) -> Arc<Self> {
+        Arc::new(Self { client, datacenter, state: Mutex::default(), updates: watch::Sender::new(()) })
+    }
+
+    /// Returns the instances of an upstream with the task that keeps them current.
+    pub(crate) fn of_upstream(
+        client: Client,
+        upstream: Upstream,
+        datacenter: String,
+    ) -> (Arc<Self>, impl Future<Output = ()>) {
+        let instances = Self::new(client, datacenter);
         let shared = Arc::clone(&instances);
         let task = async move {
             match upstream.kind {
-                UpstreamKind::Service => shared.follow_chain(client, upstream).await,
-                UpstreamKind::PreparedQuery => shared.execute_query(client, upstream).await,
+                UpstreamKind::Service => shared.follow_chain(upstream).await,
+                UpstreamKind::PreparedQuery => shared.execute_query(upstream).await,
+            }
+        };
+        (instances, task)
+    }
+
+    /// Returns where a mesh gateway passes connections on to, with the task that keeps it current.
+    pub(crate) fn behind_gateway(
+        client: Client,
+        destination: Destination,
+        datacenter: String,
+    ) -> (Arc<Self>, impl Future<Output = ()>) {
+        let instances = Self::new(client, datacenter);
+        let shared = Arc::clone(&instances);
+        let task = async move {
+            let Destination { subset, service, datacenter } = destination;
+            let target = ChainTarget { service, datacenter, ..ChainTarget::default() };
+            if target.datacenter != shared.datacenter {
+                let datacenter = target.datacenter.clone();
+                shared.follow_gateways(ONLY.to_owned(), target, datacenter).await;
+            } else if subset.is_empty() {
+                shared.follow_instances(ONLY.to_owned(), target).await;
+            } else {
+                shared.follow_subset(subset, target).await;
             }
         };
         (instances, task)
@@ -78,15 +126,20 @@ impl Instances {
         self.updates.send_replace(());
     }
 
-    async fn follow_chain(self: Arc<Self>, client: Client, upstream: Upstream) {
+    async fn follow_chain(self: Arc<Self>, upstream: Upstream) {
         let mut watched: HashMap<String, (ChainTarget, AbortOnDropHandle<()>)> = HashMap::new();
         let parameters = [("compile-dc", upstream.datacenter.as_str())];
         let parameters = if upstream.datacenter.is_empty() { &[][..] } else { &parameters[..] };
         let path = "/v1/discovery-chain";
         let resource = Resource { path, name: &upstream.name, parameters, datacenter: "" };
-        follow(&client, resource, |response| {
+        follow(&self.client, resource, |response| {
             let chain = match chain::parse(&response) {
-                Ok(chain) => chain,
+                Ok(mut chain) => {
+                    for target in chain.targets.values_mut().filter(|_| !upstream.mesh_gateway.is_empty()) {
+                        target.mesh_gateway.mode.clone_from(&upstream.mesh_gateway);
+                    }
+                    chain
+                }
                 Err(cause) => {
                     tracing::error!(target: "agent::proxy", upstream = upstream.name, cause, "keeping the previous chain");
                     return;
@@ -95,7 +148,7 @@ impl Instances {
             watched.retain(|id, (target, _)| chain.targets.get(id) == Some(target));
             for (id, target) in &chain.targets {
                 watched.entry(id.clone()).or_insert_with(|| {
-                    let task = Arc::clone(&self).follow_target(client.clone(), id.clone(), target.clone());
+                    let task = Arc::clone(&self).follow_target(id.clone(), target.clone());
                     (target.clone(), AbortOnDropHandle::new(tokio::spawn(task)))
                 });
             }
@@ -106,35 +159,73 @@ impl Instances {
         .await;
     }
 
-    async fn follow_target(self: Arc<Self>, client: Client, id: String, target: ChainTarget) {
+    async fn follow_target(self: Arc<Self>, id: String, target: ChainTarget) {
+        let is_remote = target.datacenter != self.datacenter;
+        let gateways_in = match target.mesh_gateway.mode.as_str() {
+            "local" if is_remote => self.datacenter.clone(),
+            "remote" if is_remote => target.datacenter.clone(),
+            _ => return self.follow_instances(id, target).await,
+        };
+        self.follow_gateways(id, target, gateways_in).await;
+    }
+
+    /// Follows the instances of a target that take part in the mesh.
+    async fn follow_instances(self: Arc<Self>, id: String, target: ChainTarget) {
         let mut parameters = vec![("passing", "1")];
         if !target.subset.filter.is_empty() {
             parameters.push(("filter", &target.subset.filter));
         }
-        let resource = Resource {
-            path: "/v1/health/connect",
-            name: &target.service,
-            parameters: &parameters,
-            datacenter: &target.datacenter,
-        };
-        follow(&client, resource, |rows| {
-            let instance = |row: &Json| instance(row, Some(&target.service), &target.datacenter);
-            self.set(&id, rows.as_array().into_iter().flatten().filter_map(instance).collect());
+        let (path, name, datacenter) = ("/v1/health/connect", &target.service, &target.datacenter);
+        let resource = Resource { path, name, parameters: &parameters, datacenter };
+        let is_remote = target.datacenter != self.datacenter;
+        follow(&self.client, resource, |rows| self.set(&id, read_rows(&rows, is_remote, |_| Some(place(&target)))))
+            .await;
+    }
+
+    /// Follows the mesh gateways of a datacenter, which lead to the target.
+    async fn follow_gateways(self: Arc<Self>, id: String, target: ChainTarget, datacenter: String) {
+        let parameters = [("passing", "1"), ("filter", GATEWAYS)];
+        let resource =
+            Resource { path: "/v1/health/services", name: "", parameters: &parameters, datacenter: &datacenter };
+        let is_remote = datacenter != self.datacenter;
+        follow(&self.client, resource, |rows| self.set(&id, read_rows(&rows, is_remote, |_| Some(place(&target)))))
+            .await;
+    }
+
+    /// Follows the instances of a subset, which a `service-resolver` defines.
+    async fn follow_subset(self: Arc<Self>, subset: String, target: ChainTarget) {
+        let mut _followed = None;
+        let path = "/v1/config/service-resolver";
+        let resource = Resource { path, name: &target.service, parameters: &[], datacenter: "" };
+        follow(&self.client, resource, |entry| {
+            let Some(filter) = entry["Subsets"][&subset]["Filter"].as_str() else {
+                _followed = None;
+                self.set(ONLY, Vec::new());
+                return;
+            };
+            let mut target = target.clone();
+            filter.clone_into(&mut target.subset.filter);
+            let task = Arc::clone(&self).follow_instances(ONLY.to_owned(), target);
+            _followed = Some(AbortOnDropHandle::new(tokio::spawn(task)));
         })
         .await;
     }
 
-    async fn execute_query(self: Arc<Self>, client: Client, upstream: Upstream) {
+    async fn execute_query(self: Arc<Self>, upstream: Upstream) {
         let (path, options) = (format!("{}/execute", upstream.name), QueryOptions::default());
         let mut failures = 0;
         loop {
-            match client.read("/v1/query", &path, &[("connect", "true")], &options).await {
+            match self.client.read("/v1/query", &path, &[("connect", "true")], &options).await {
                 Ok(found) => {
                     failures = 0;
                     let response = found.rows.unwrap_or_default();
-                    let datacenter = response["Datacenter"].as_str().unwrap_or_default();
-                    let nodes = response["Nodes"].as_array().into_iter().flatten();
-                    self.set(QUERY, nodes.filter_map(|row| instance(row, None, datacenter)).collect());
+                    let datacenter = response["Datacenter"].as_str().unwrap_or_default().to_owned();
+                    let is_remote = datacenter != self.datacenter;
+                    let place = |row: &CheckServiceNode| {
+                        let (service, datacenter) = (row.service.mesh_destination()?.to_string(), datacenter.clone());
+                        Some(place(&ChainTarget { service, datacenter, ..ChainTarget::default() }))
+                    };
+                    self.set(ONLY, read_rows(&response["Nodes"], is_remote, place));
                     sleep(QUERY_INTERVAL).await;
                 }
                 Err(error) => {
@@ -168,7 +259,7 @@ impl Instances {
         state.ejected.retain(|_, until| *until > now);
         let route = chain::route(&state.chain, rand::random());
         let (targets, connect_timeout) =
-            route.map_or((vec![QUERY], LOCAL_CONNECT_TIMEOUT), |route| (route.targets, route.connect_timeout));
+            route.map_or((vec![ONLY], LOCAL_CONNECT_TIMEOUT), |route| (route.targets, route.connect_timeout));
         let mut instances: Vec<Instance> = Vec::new();
         for target in targets {
             let mut found = state.found.get(target).cloned().unwrap_or_default();
@@ -186,23 +277,26 @@ impl Instances {
     }
 }
 
-/// Reads a row of `/v1/health/connect` or of an executed query.
-fn instance(row: &Json, service: Option<&str>, datacenter: &str) -> Option<Instance> {
-    let registered = model::NodeService::deserialize(&row["Service"]).ok()?;
-    let address = match registered.address.as_str() {
-        "" => row["Node"]["Address"].as_str()?,
-        address => address,
+/// Returns the service and the server name of a target.
+fn place(target: &ChainTarget) -> (String, String) {
+    let ChainTarget { service, datacenter, sni, .. } = target;
+    let name = if sni.is_empty() { format!("{service}.default.{datacenter}.internal") } else { sni.clone() };
+    (service.clone(), name)
+}
+
+/// Reads rows of `/v1/health`, or those of an executed query. `place` returns the service and server name of a row.
+fn read_rows(
+    rows: &Json,
+    is_remote: bool,
+    place: impl Fn(&CheckServiceNode) -> Option<(String, String)>,
+) -> Vec<Instance> {
+    let rows = rows.as_array().into_iter().flatten().filter_map(|row| CheckServiceNode::deserialize(row).ok());
+    let instance = |row: CheckServiceNode| {
+        let (host, port) = row.address(is_remote)?;
+        let (service, server_name) = place(&row)?;
+        Some(Instance { address: join(host, port), service, server_name })
     };
-    let service = match service {
-        Some(service) => service.to_owned(),
-        None => registered.mesh_destination()?.to_string(),
-    };
-    let is_reachable = registered.port > 0;
-    is_reachable.then(|| Instance {
-        address: join(address, registered.port),
-        service,
-        datacenter: datacenter.to_owned(),
-    })
+    rows.filter_map(instance).collect()
 }
 
 #[cfg(test)]
@@ -219,11 +313,12 @@ mod tests {
         let of = |address: &&str| Instance {
             address: (*address).to_owned(),
             service: "db".to_owned(),
-            datacenter: "dc1".to_owned(),
+            server_name: String::new(),
         };
         let found = found.iter().map(|(target, all)| ((*target).to_owned(), all.iter().map(of).collect())).collect();
         let state = State { chain: chain::parse(&chain).unwrap(), found, ejected: HashMap::new() };
-        Instances { state: Mutex::new(state), updates: watch::Sender::new(()) }
+        let client = Client::new("127.0.0.1:1").unwrap();
+        Instances { client, datacenter: "dc1".to_owned(), state: Mutex::new(state), updates: watch::Sender::new(()) }
     }
 
     #[tokio::test]
@@ -237,9 +332,14 @@ mod tests {
 
     #[test]
     fn rows_without_a_port_are_left_out() {
-        let row = json!({"Node": {"Address": "10.0.0.1"}, "Service": {"Service": "db-proxy", "Port": 20000}});
-        let found = instance(&row, Some("db"), "dc1").unwrap();
-        assert_eq!((found.address.as_str(), found.service.as_str()), ("10.0.0.1:20000", "db"));
-        assert_eq!(instance(&json!({"Node": {"Address": "10.0.0.1"}, "Service": {}}), Some("db"), "dc1"), None);
+        let row = |service: Json| json!([{"Node": {"Address": "10.0.0.1"}, "Service": service, "Checks": []}]);
+        let target = ChainTarget { service: "db".to_owned(), datacenter: "dc2".to_owned(), ..ChainTarget::default() };
+        let read = |service: Json| read_rows(&row(service), true, |_| Some(place(&target)));
+        let wan = json!({"wan": {"Address": "192.0.2.1", "Port": 443}});
+        let found = read(json!({"Service": "db-proxy", "Port": 20000, "TaggedAddresses": wan}));
+        let address = "192.0.2.1:443".to_owned();
+        let server_name = "db.default.dc2.internal".to_owned();
+        assert_eq!(found, [Instance { address, service: "db".to_owned(), server_name }]);
+        assert_eq!(read(json!({})), []);
     }
 }

@@ -1,20 +1,28 @@
 //! The built-in proxy of the service mesh (`consul connect proxy`): mutual TLS between services, without Envoy.
 //!
-//! It accepts TCP connections of other proxies for one service, and makes other services reachable on local ports. `settings`
-//! is what it does, `certificates` keeps its identity, `intentions` decides who may connect, `chain` and `instances` find
-//! the instances of an upstream. It speaks the protocol of every Consul proxy: TLS with certificates of the Connect CA,
-//! then the bytes of the application.
+//! It accepts TCP connections of other proxies for one service (`inbound`), and makes other services reachable on local ports
+//! (`outbound`). `settings` is what it does, `identity` is the service that it represents, with its `certificates` and
+//! `intentions`, and `chain` and `instances` find the instances of an upstream. It speaks the protocol of every Consul proxy:
+//! TLS with certificates of the Connect CA, then the bytes of the application. As a mesh `gateway`, it passes connections
+//! between datacenters on.
 
 mod accept;
+mod access_log;
 mod certificates;
 mod chain;
-mod follow;
-mod inbound;
+pub mod follow;
+mod gateway;
+mod identity;
+pub mod inbound;
 mod instances;
 mod intentions;
 pub mod limits;
-mod outbound;
+pub mod login;
+pub mod metrics;
+mod monitor;
+pub mod outbound;
 pub mod registration;
+mod server_name;
 mod settings;
 mod tunnel;
 
@@ -27,12 +35,18 @@ use client::Client;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+use tokio_util::task::TaskTracker;
 
+pub use accept::accept;
+pub use access_log::{AccessLog, AccessLogSettings};
+pub use identity::{Identity, Refusal};
+pub use instances::{Candidates, Instance};
+pub use monitor::Monitor;
 pub use settings::{Inbound, Listener, Settings, Upstream, UpstreamKind, join};
 
-use certificates::Certificates;
-use intentions::Intentions;
+pub use tunnel::splice;
+
+use metrics::{Metrics, Purpose};
 
 /// Why the proxy cannot run.
 #[derive(Debug, thiserror::Error)]
@@ -50,10 +64,18 @@ pub enum ProxyError {
 /// State that all listeners share.
 struct Proxy {
     client: Client,
-    service: String,
-    certificates: Certificates,
-    intentions: Arc<Intentions>,
+    /// Datacenter of the agent.
+    datacenter: String,
+    identity: Arc<Identity>,
+    metrics: Arc<Metrics>,
+    access_log: AccessLog,
     connections: TaskTracker,
+}
+
+impl Proxy {
+    fn monitor(&self, purpose: Purpose) -> Monitor {
+        Monitor::new(&self.metrics, &self.access_log, self.identity.service(), purpose)
+    }
 }
 
 /// Runs the proxy until `stop` is cancelled, then lets open connections end within `grace`. Changed settings start and stop
@@ -67,13 +89,18 @@ pub async fn run(
     stop: CancellationToken,
     grace: Duration,
 ) -> Result<(), ProxyError> {
-    let service = settings.borrow_and_update().service.clone();
-    let (certificates, renewal) = Certificates::follow(client.clone(), service.clone());
-    let _renewal = AbortOnDropHandle::new(tokio::spawn(renewal));
-    let intentions = Intentions::new(client.clone(), service.clone());
-    let _changes = AbortOnDropHandle::new(tokio::spawn(Arc::clone(&intentions).follow()));
+    let Settings { service, access_logs, .. } = settings.borrow_and_update().clone();
+    let datacenter = registration::datacenter(&client);
+    let Some(datacenter) = stop.run_until_cancelled(datacenter).await else { return Ok(()) };
     let connections = TaskTracker::new();
-    let proxy = Arc::new(Proxy { client, service, certificates, intentions, connections: connections.clone() });
+    let proxy = Arc::new(Proxy {
+        identity: Identity::new(&client, &service),
+        client,
+        datacenter,
+        metrics: Arc::default(),
+        access_log: AccessLog::open(&access_logs),
+        connections: connections.clone(),
+    });
     let mut running: HashMap<Listener, CancellationToken> = HashMap::new();
     let mut is_first = true;
     loop {
@@ -134,6 +161,10 @@ async fn start(
         }
         Listener::Upstream(settings) => {
             tokio::spawn(outbound::serve(Arc::clone(proxy), socket, settings.clone(), accepting.clone()));
+        }
+        Listener::Gateway(_) => drop(tokio::spawn(gateway::serve(Arc::clone(proxy), socket, accepting.clone()))),
+        Listener::Metrics(_) => {
+            tokio::spawn(metrics::serve(Arc::clone(&proxy.metrics), socket, accepting.clone()));
         }
     }
     Ok(accepting)

@@ -26,6 +26,15 @@ pub const RETRY_FIRST: Duration = Duration::from_millis(200);
 /// Longest such pause.
 pub const RETRY_MAX: Duration = Duration::from_secs(10);
 
+/// Pause between requests that find out whether the servers know a new token.
+pub const TOKEN_KNOWN_PAUSE: Duration = Duration::from_millis(50);
+
+/// Time for the servers to learn of a new token.
+pub const TOKEN_KNOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time for the logout of a proxy that ends.
+pub const LOGOUT_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Interval between executions of a prepared query.
 pub const QUERY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -37,3 +46,12 @@ pub const BUFFER_BYTES: usize = 16 * 1024;
 
 /// Pause after a connection could not be accepted.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Length of the first TLS message that a mesh gateway reads, bytes. Envoy accepts as much.
+pub const HELLO_BYTES_MAX: usize = 64 * 1024;
+
+/// Services that a mesh gateway follows at a time.
+pub const DESTINATIONS_MAX: usize = 4096;
+
+/// Time after which a mesh gateway no longer follows an unused service.
+pub const DESTINATION_IDLE: Duration = Duration::from_mins(10);

@@ -1,31 +1,37 @@
 //! Connections of local applications to an upstream.
 
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rustls_pki_types::ServerName;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::accept::accept;
-use crate::certificates::{Tls, peer};
-use crate::instances::{Instance, Instances};
-use crate::limits::HANDSHAKE_TIMEOUT;
-use crate::tunnel::{copy, tune};
+use crate::identity::Identity;
+use crate::instances::{Candidates, Instances};
+use crate::metrics::Purpose;
+use crate::monitor::Monitor;
+use crate::tunnel::tune;
 use crate::{Proxy, Upstream};
 
 /// Accepts connections until `stop` is cancelled.
 pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, upstream: Upstream, stop: CancellationToken) {
     let name: Arc<str> = upstream.name.as_str().into();
-    let (instances, task) = Instances::follow(proxy.client.clone(), upstream);
+    let purpose = Purpose::Upstream { service: upstream.name.clone(), datacenter: upstream.datacenter.clone() };
+    let monitor = proxy.monitor(purpose);
+    let (instances, task) = Instances::of_upstream(proxy.client.clone(), upstream, proxy.datacenter.clone());
     let _following = AbortOnDropHandle::new(tokio::spawn(task));
-    let handle = |stream, _| {
-        let (proxy, instances, name) = (Arc::clone(&proxy), Arc::clone(&instances), Arc::clone(&name));
+    let handle = |stream, address| {
+        let (identity, monitor) = (Arc::clone(&proxy.identity), monitor.clone());
+        let (instances, name) = (Arc::clone(&instances), Arc::clone(&name));
         async move {
-            if let Err(cause) = handle(&proxy, stream, &instances).await {
+            let candidates = instances.candidates().await;
+            let dial = TcpStream::connect::<String>;
+            let eject = |address: &str| instances.eject(address);
+            if let Err(cause) = handle(&identity, &monitor, (stream, address), &candidates, (dial, eject)).await {
                 tracing::warn!(target: "agent::proxy", upstream = &*name, cause, "cannot connect to an upstream");
             }
         }
@@ -33,55 +39,45 @@ pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, upstream: Upst
     accept(&proxy.connections, &socket, &stop, handle).await;
 }
 
-async fn handle(proxy: &Proxy, mut application: TcpStream, instances: &Instances) -> Result<(), String> {
+/// Connects an application to the first instance that can be reached. `dial` connects to an address, and `eject` learns of
+/// instances that were not reached.
+///
+/// # Errors
+/// The text says why no instance was reached.
+pub async fn handle<D: Future<Output = io::Result<TcpStream>> + Send>(
+    identity: &Identity,
+    monitor: &Monitor,
+    (mut application, address): (TcpStream, SocketAddr),
+    candidates: &Candidates,
+    (dial, eject): (impl Fn(String) -> D, impl Fn(&str)),
+) -> Result<(), String> {
+    let mut record = monitor.begin(address);
     tune(&application).map_err(|error| error.to_string())?;
-    let tls = proxy.certificates.current().await.ok_or("the proxy is stopping")?;
-    let candidates = instances.candidates().await;
     if candidates.instances.is_empty() {
-        return Err("it has no healthy instance in the mesh".to_owned());
+        let cause = "it has no healthy instance in the mesh".to_owned();
+        record.failed(&cause);
+        return Err(cause);
     }
     let mut failures = Vec::new();
     for instance in &candidates.instances {
-        let dialed = timeout(candidates.connect_timeout, TcpStream::connect(&instance.address)).await;
-        let connected = match dialed {
-            Ok(Ok(stream)) => secure(&tls, stream, instance).await,
+        let connected = match timeout(candidates.connect_timeout, dial(instance.address.clone())).await {
+            Ok(Ok(stream)) => identity.connect(stream, instance).await,
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err("timed out".to_owned()),
         };
         match connected {
             Ok(mut stream) => {
+                record.connected(&instance.address);
                 // An end that breaks is the business of the applications.
-                let copied = copy(&mut application, &mut stream).await;
-                tracing::debug!(target: "agent::proxy", instance = instance.address, ?copied, "connection ended");
+                let _ = record.copy(&mut application, &mut stream).await;
                 return Ok(());
             }
             Err(cause) => {
-                instances.eject(&instance.address);
+                eject(&instance.address);
+                record.failed(&cause);
                 failures.push(format!("{}: {cause}", instance.address));
             }
         }
     }
     Err(failures.join("; "))
-}
-
-/// Shakes hands with the proxy of an instance, and checks that it represents the wanted service.
-async fn secure(tls: &Tls, stream: TcpStream, instance: &Instance) -> Result<TlsStream<TcpStream>, String> {
-    tune(&stream).map_err(|error| error.to_string())?;
-    let connecting = TlsConnector::from(Arc::clone(&tls.client)).connect(sni(tls, instance)?, stream);
-    let connected = timeout(HANDSHAKE_TIMEOUT, connecting).await;
-    let stream = connected.map_err(|_| "the TLS handshake timed out")?.map_err(|error| format!("TLS: {error}"))?;
-    let shown = peer(stream.get_ref().1.peer_certificates())?;
-    if shown.trust_domain != tls.trust_domain || !shown.service.eq_ignore_ascii_case(&instance.service) {
-        return Err(format!("it is {}, not {}", shown.uri, instance.service));
-    }
-    Ok(stream)
-}
-
-/// The name that mesh gateways and other proxies choose a service by.
-fn sni(tls: &Tls, instance: &Instance) -> Result<ServerName<'static>, String> {
-    let Instance { service, datacenter, .. } = instance;
-    let name = format!("{service}.default.{datacenter}.internal.{}", tls.trust_domain);
-    // A service may have a name that DNS does not allow. Only gateways need the right one.
-    let fallback = |_| ServerName::try_from(format!("service.{}", tls.trust_domain));
-    ServerName::try_from(name).or_else(fallback).map_err(|error| error.to_string())
 }

@@ -47,7 +47,41 @@ pub async fn sidecar_of(client: &Client, instance: &str) -> Result<String, Strin
     }
 }
 
-/// Reads the settings of a registered proxy, and follows them until the receiver is dropped.
+/// Returns the datacenter of the agent. Waits until the agent can be asked.
+pub(crate) async fn datacenter(client: &Client) -> String {
+    let mut failures = 0;
+    loop {
+        match client.agent_self().await {
+            Ok(agent) => return agent["Config"]["Datacenter"].as_str().unwrap_or_default().to_owned(),
+            Err(error) => {
+                failures += 1;
+                tracing::warn!(target: "agent::proxy", %error, "cannot ask the agent for its datacenter, will retry");
+                sleep(pause(failures)).await;
+            }
+        }
+    }
+}
+
+/// Returns a registration with what the entries `service-defaults` and `proxy-defaults` add to its settings.
+///
+/// # Errors
+/// When the entries cannot be read.
+pub async fn with_defaults(client: &Client, mut registration: Json) -> Result<Json, String> {
+    let service = match registration["Proxy"]["DestinationServiceName"].as_str() {
+        Some(service) if !service.is_empty() => service,
+        _ => registration["Service"].as_str().unwrap_or_default(),
+    };
+    let read = async |kind: &str, name: &str| {
+        let found = client.read("/v1/config", &format!("{kind}/{name}"), &[], &client::QueryOptions::default()).await;
+        found.map(|found| found.rows.unwrap_or_default()).map_err(|error| error.to_string())
+    };
+    let (own, all) = (read("service-defaults", service).await?, read("proxy-defaults", "global").await?);
+    registration["Proxy"] = model::merge_central_config(&registration["Proxy"], own.as_object(), all.as_object());
+    Ok(registration)
+}
+
+/// Reads the settings of a registered proxy, and follows them until the receiver is dropped. Changed config entries apply within a
+/// minute.
 ///
 /// # Errors
 /// When there is no such proxy, or it needs what only Envoy can do.
@@ -91,7 +125,7 @@ async fn read(client: &Client, id: &str, hash: &str) -> Result<Json, String> {
     let client = client.clone().with_timeout(Duration::from_secs(90));
     let found = client.read("/v1/agent/service", id, parameters, &client::QueryOptions::default()).await;
     let found = found.map_err(|error| error.to_string())?.rows;
-    found.ok_or_else(|| format!("the agent has no service with the ID {id:?}"))
+    with_defaults(&client, found.ok_or_else(|| format!("the agent has no service with the ID {id:?}"))?).await
 }
 
 /// A proxy that registers itself.

@@ -1,9 +1,12 @@
 //! Settings of a proxy, from flags or from its registration.
 
 use std::fmt;
+use std::net::IpAddr;
 
 use model::{Json, ProxySettings};
 use serde::Deserialize as _;
+
+use crate::AccessLogSettings;
 
 /// Address of the public listener unless the registration names one.
 const BIND_ADDRESS: &str = "0.0.0.0";
@@ -19,6 +22,12 @@ pub struct Settings {
     pub inbound: Option<Inbound>,
     /// Services that it makes reachable.
     pub upstreams: Vec<Upstream>,
+    /// Address on which it is a mesh gateway, `host:port`.
+    pub gateway: Option<String>,
+    /// Address where it answers HTTP requests for metrics, `host:port`.
+    pub metrics: Option<String>,
+    /// Access log. It does not change while the proxy runs.
+    pub access_logs: AccessLogSettings,
 }
 
 /// Listener for connections of other proxies.
@@ -41,6 +50,8 @@ pub struct Upstream {
     pub datacenter: String,
     /// Address to listen on, `host:port`.
     pub listen: String,
+    /// Use of mesh gateways for other datacenters: `local`, `remote` or `none`; empty for that of the service.
+    pub mesh_gateway: String,
 }
 
 /// Kind of an upstream.
@@ -59,6 +70,10 @@ pub enum Listener {
     Inbound(Inbound),
     /// For local applications.
     Upstream(Upstream),
+    /// For connections between datacenters.
+    Gateway(String),
+    /// For monitoring systems.
+    Metrics(String),
 }
 
 impl Listener {
@@ -68,6 +83,7 @@ impl Listener {
         match self {
             Self::Inbound(inbound) => &inbound.listen,
             Self::Upstream(upstream) => &upstream.listen,
+            Self::Gateway(address) | Self::Metrics(address) => address,
         }
     }
 }
@@ -77,6 +93,8 @@ impl fmt::Display for Listener {
         match self {
             Self::Inbound(inbound) => write!(f, "{} => {}", inbound.listen, inbound.target),
             Self::Upstream(upstream) => write!(f, "{} => {}", upstream.listen, upstream.name),
+            Self::Gateway(address) => write!(f, "{address} => mesh gateway"),
+            Self::Metrics(address) => write!(f, "{address} => metrics"),
         }
     }
 }
@@ -86,7 +104,9 @@ impl Settings {
     #[must_use]
     pub fn listeners(&self) -> Vec<Listener> {
         let upstreams = self.upstreams.iter().cloned().map(Listener::Upstream);
-        self.inbound.iter().cloned().map(Listener::Inbound).chain(upstreams).collect()
+        let gateway = self.gateway.iter().cloned().map(Listener::Gateway);
+        let metrics = self.metrics.iter().cloned().map(Listener::Metrics);
+        self.inbound.iter().cloned().map(Listener::Inbound).chain(upstreams).chain(gateway).chain(metrics).collect()
     }
 
     /// Reads the registration of a proxy, as `/v1/agent/service/:id` returns it.
@@ -95,8 +115,9 @@ impl Settings {
     /// When it is not a proxy, or has settings that only Envoy supports.
     pub fn of_registration(service: &Json) -> Result<Self, String> {
         let id = service["ID"].as_str().unwrap_or_default();
-        if service["Kind"] != model::CONNECT_PROXY {
-            return Err(format!("service {id:?} is not a proxy"));
+        let is_gateway = service["Kind"] == model::MESH_GATEWAY;
+        if !is_gateway && service["Kind"] != model::CONNECT_PROXY {
+            return Err(format!("service {id:?} is neither a sidecar proxy nor a mesh gateway; others need Envoy"));
         }
         let proxy =
             ProxySettings::deserialize(&service["Proxy"]).map_err(|error| format!("service {id:?}: {error}"))?;
@@ -106,16 +127,30 @@ impl Settings {
         let config = &service["Proxy"]["Config"];
         let bind = config["bind_address"].as_str().filter(|bind| !bind.is_empty()).unwrap_or(BIND_ADDRESS);
         let port = config["bind_port"].as_i64().or_else(|| service["Port"].as_i64()).unwrap_or_default();
+        let (metrics, access_logs) = (config["envoy_prometheus_bind_addr"].as_str(), &service["Proxy"]["AccessLogs"]);
+        let common = Self {
+            metrics: metrics.filter(|address| !address.is_empty()).map(str::to_owned),
+            access_logs: AccessLogSettings::read(access_logs).map_err(|error| format!("service {id:?}: {error}"))?,
+            ..Self::default()
+        };
+        if is_gateway {
+            // Several gateways can run on one host, each on the address that it is registered with.
+            let own = service["Address"].as_str().filter(|address| address.parse::<IpAddr>().is_ok());
+            let bind = if bind == BIND_ADDRESS { own.unwrap_or(bind) } else { bind };
+            let service = service["Service"].as_str().unwrap_or_default().to_owned();
+            return Ok(Self { service, gateway: Some(join(bind, port)), ..common });
+        }
         let inbound = (proxy.local_service_port != 0).then(|| Inbound {
             listen: join(bind, port),
             target: join(&proxy.local_service_address, proxy.local_service_port),
         });
-        let upstreams = proxy.upstreams.iter().map(upstream).collect::<Result<_, _>>()?;
-        Ok(Self { service: proxy.destination_service_name, inbound, upstreams })
+        let upstreams =
+            proxy.upstreams.iter().map(|it| upstream(it, &proxy.mesh_gateway.mode)).collect::<Result<_, _>>()?;
+        Ok(Self { service: proxy.destination_service_name, inbound, upstreams, ..common })
     }
 }
 
-fn upstream(upstream: &model::Upstream) -> Result<Upstream, String> {
+fn upstream(upstream: &model::Upstream, gateway_default: &str) -> Result<Upstream, String> {
     let name = upstream.destination_name.clone();
     if !upstream.destination_peer.is_empty() {
         return Err(format!("upstream {name:?} is in another cluster, which needs a mesh gateway: use Envoy"));
@@ -130,7 +165,9 @@ fn upstream(upstream: &model::Upstream) -> Result<Upstream, String> {
         _ => UpstreamKind::Service,
     };
     let listen = join(&upstream.local_bind_address, upstream.local_bind_port);
-    Ok(Upstream { kind, name, datacenter: upstream.datacenter.clone(), listen })
+    let modes = [upstream.mesh_gateway.mode.as_str(), gateway_default];
+    let mesh_gateway = modes.into_iter().find(|mode| !mode.is_empty()).unwrap_or_default().to_owned();
+    Ok(Upstream { kind, name, datacenter: upstream.datacenter.clone(), listen, mesh_gateway })
 }
 
 /// Returns `host:port`; the local host if `host` is empty.
@@ -168,6 +205,17 @@ mod tests {
     }
 
     #[test]
+    fn a_mesh_gateway_has_one_listener_for_all_services() {
+        let config = json!({"envoy_prometheus_bind_addr": "127.0.0.1:9102"});
+        let registration = json!({
+            "Kind": "mesh-gateway", "ID": "gateway", "Service": "gateway", "Port": 8443, "Proxy": {"Config": config},
+        });
+        let shown: Vec<String> =
+            Settings::of_registration(&registration).unwrap().listeners().iter().map(ToString::to_string).collect();
+        assert_eq!(shown, ["0.0.0.0:8443 => mesh gateway", "127.0.0.1:9102 => metrics"]);
+    }
+
+    #[test]
     fn what_only_envoy_can_do_is_refused() {
         let refused = |proxy: Json| {
             Settings::of_registration(&json!({"Kind": "connect-proxy", "ID": "p", "Proxy": proxy})).unwrap_err()
@@ -175,6 +223,9 @@ mod tests {
         assert!(refused(json!({"Mode": "transparent"})).contains("use Envoy"));
         let peer = json!({"Upstreams": [{"DestinationName": "db", "DestinationPeer": "west", "LocalBindPort": 1}]});
         assert!(refused(peer).contains("mesh gateway"));
-        assert_eq!(Settings::of_registration(&json!({"ID": "web"})).unwrap_err(), "service \"web\" is not a proxy");
+        assert_eq!(
+            Settings::of_registration(&json!({"ID": "web"})).unwrap_err(),
+            "service \"web\" is neither a sidecar proxy nor a mesh gateway; others need Envoy"
+        );
     }
 }

@@ -22,3 +22,12 @@ pub(crate) async fn copy(
 ) -> io::Result<(u64, u64)> {
     copy_bidirectional_with_sizes(first, second, BUFFER_BYTES, BUFFER_BYTES).await
 }
+
+/// Copies between two plain connections without passing the bytes through this program, until both directions are closed. Returns
+/// the number of bytes from the first to the second, and back.
+///
+/// # Errors
+/// When a connection breaks.
+pub async fn splice(first: &mut TcpStream, second: &mut TcpStream) -> io::Result<(u64, u64)> {
+    tokio_splice::zero_copy_bidirectional(first, second).await
+}

@@ -93,6 +93,9 @@ impl NewServer {
     }
 }
 
+/// Servers that were removed from the configuration, with the time of the removal.
+type Removals = Arc<Mutex<BTreeMap<Uuid, Instant>>>;
+
 /// Raft node. Clones share it.
 #[derive(Clone)]
 pub struct RaftNode {
@@ -104,7 +107,7 @@ pub struct RaftNode {
     inbound: Inbound,
     reader: Reader,
     leadership: watch::Receiver<LeaderState>,
-    removals: Arc<Mutex<BTreeMap<Uuid, Instant>>>,
+    removals: Removals,
     lease: Arc<Lease>,
     pub(super) memory: Memory,
     pub(super) restoring: Restoring,
@@ -150,7 +153,8 @@ impl RaftNode {
         let last_contact = Arc::new(LastContact::default());
         let inbound = Inbound::new(raft.clone(), snapshots, last_contact.clone());
         let (sender, leadership) = watch::channel(LeaderState::default());
-        tokio::spawn(follow_leadership(raft.clone(), directory.clone(), sender));
+        let removals = Removals::default();
+        tokio::spawn(follow_leadership(raft.clone(), directory.clone(), sender, removals.clone()));
         tokio::spawn(take_snapshots(raft.clone(), settings.snapshot_threshold, settings.snapshot_interval));
         Ok(Self {
             raft,
@@ -161,7 +165,7 @@ impl RaftNode {
             inbound,
             reader,
             leadership,
-            removals: Arc::default(),
+            removals,
             lease,
             memory: Arc::default(),
             restoring: Arc::default(),
@@ -431,7 +435,8 @@ impl RaftNode {
         done
     }
 
-    /// Returns the servers that this server removed as leader, with the time of the removal.
+    /// Returns the servers that left the configuration, with the time of the removal. Followers record them as well, so
+    /// that a new leader does not add a removed server again.
     pub fn removals(&self) -> MutexGuard<'_, BTreeMap<Uuid, Instant>> {
         self.removals.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -518,12 +523,18 @@ async fn follow_leadership(
     raft: Raft<TypeConfig, StateMachine>,
     directory: Directory,
     leadership: watch::Sender<LeaderState>,
+    removals: Removals,
 ) {
     let mut metrics = raft.server_metrics();
     let mut moves = directory.changes();
+    let mut known = BTreeSet::new();
     loop {
         let now = metrics.borrow_and_update().clone();
         let members = now.membership_config.membership();
+        let ids: BTreeSet<PeerId> = members.nodes().map(|(id, _)| *id).collect();
+        let removed = known.difference(&ids).map(|id| (id.0, Instant::now()));
+        removals.lock().unwrap_or_else(PoisonError::into_inner).extend(removed);
+        known = ids;
         directory.update_from_configuration(members.nodes().map(|(id, peer)| (id.to_server_id(), peer.address)));
         let leader = now.current_leader.and_then(|id| {
             let server = id.to_server_id();

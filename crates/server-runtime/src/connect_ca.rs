@@ -78,6 +78,15 @@ impl Server {
         let wrong = |error| RequestError::new(ErrorKind::Failed, format!("failed to encode the response: {error}"));
         Ok(Response::Json(model::to_json(&issued).map_err(wrong)?.into()))
     }
+
+    /// Signs the certificate of another datacenter's authority. The caller must already be authorized.
+    pub(super) fn sign_intermediate(&self, request: &str) -> Result<Response, RequestError> {
+        self.authority.require()?;
+        let view = self.raft.reader().view();
+        let ca = view.mesh_ca().ok_or(CaError::NoRoot)?;
+        let certificate = connect_ca::sign_intermediate(ca, request, rand::random(), SystemTime::now())?;
+        Ok(Response::Json(model::Json::from(certificate).to_string().into()))
+    }
 }
 
 #[cfg(test)]

@@ -480,6 +480,7 @@ impl Server {
                 | Cluster::RemovePeer { .. }
                 | Cluster::TransferLeader { .. }
                 | Cluster::SignCertificate { .. }
+                | Cluster::SignIntermediate { .. }
                 | Cluster::Peering(_)
                 | Cluster::Replication { .. }
                 | Cluster::RenewSession { .. } => None,
@@ -605,6 +606,7 @@ impl Server {
             Cluster::RenewSession { id } => self.renew_session(id).await,
             Cluster::Replication { is_of_acls } => Ok(Response::Replication(self.replication(*is_of_acls))),
             Cluster::SignCertificate { request } => Box::pin(self.sign(request)).await.map_err(ProposeError::Failed),
+            Cluster::SignIntermediate { request } => self.sign_intermediate(request).map_err(ProposeError::Failed),
             Cluster::Peering(request) => Box::pin(self.change_peering(request)).await,
             Cluster::AutopilotConfig { .. }
             | Cluster::AutopilotHealth

@@ -1,17 +1,18 @@
-//! Follows the inputs of a proxy: one blocking query for each, which proxies of the same agent share.
+//! Follows the inputs of proxies: one blocking query for each, which all proxies of a service share.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use backend::cache::{CachedBody, Key};
+use backend::retry;
 use bytes::Bytes;
 use model::{EntryKind, IntentionSide, Json, Token};
 use server::request::{
     Action, Body, ExecuteQuery, Form, MeshQuery, Overrides, Query, QuerySource, ReadOptions, Request, RequestError,
     Response,
 };
-use tokio::sync::mpsc;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use xds::limits::{QUERY_INTERVAL, RETRY_FIRST, RETRY_MAX};
@@ -19,83 +20,155 @@ use xds::{ChainKey, InputKey};
 
 use crate::Shared;
 
-/// Changes that can wait for the stream.
-const CHANGES_MAX: usize = 16;
 /// Duration of one wait for a change.
 const WAIT: Duration = Duration::from_secs(60);
 
 /// A new document; `None` if an input cannot be read.
 pub(crate) type Change = (InputKey, Option<Bytes>);
 
-/// The queries of one proxy.
+/// Inputs that streams follow. Streams with the same service and token share them.
+#[derive(Default)]
+pub struct FollowedInputs(Mutex<HashMap<Source, Weak<Input>>>);
+
+impl FollowedInputs {
+    /// Returns an input. Starts its query if no other stream follows it.
+    fn get(&self, shared: &Arc<Shared>, source: &Source) -> Arc<Input> {
+        let mut inputs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(input) = inputs.get(source).and_then(Weak::upgrade) {
+            return input;
+        }
+        let state = Arc::default();
+        let query = InputQuery { shared: Arc::clone(shared), source: source.clone(), state: Arc::clone(&state) };
+        let input = Arc::new(Input { state, _query: AbortOnDropHandle::new(tokio::spawn(query.run())) });
+        inputs.retain(|_, input| input.strong_count() > 0);
+        inputs.insert(source.clone(), Arc::downgrade(&input));
+        input
+    }
+}
+
+/// An input with the service and token that its query depends on.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Source {
+    service: Arc<str>,
+    token: Token,
+    key: InputKey,
+}
+
+/// An input that at least one stream follows.
+struct Input {
+    state: Arc<Mutex<InputState>>,
+    _query: AbortOnDropHandle<()>,
+}
+
+#[derive(Default)]
+struct InputState {
+    /// The last document that could be read.
+    document: Option<Bytes>,
+    /// Number of changes; 0 until the first response.
+    version: u64,
+    streams: Vec<Weak<Notify>>,
+}
+
+impl Input {
+    fn state(&self) -> MutexGuard<'_, InputState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl InputState {
+    /// Notifies a stream of all changes from now on.
+    fn notify(&mut self, stream: &Arc<Notify>) {
+        if self.streams.len() == self.streams.capacity() {
+            self.streams.retain(|stream| stream.strong_count() > 0);
+        }
+        self.streams.push(Arc::downgrade(stream));
+    }
+
+    /// Stores a document, or `None` if it cannot be read, and notifies the streams if that changes anything.
+    fn set(&mut self, document: Option<Bytes>) {
+        if self.version > 0 && (document.is_none() || document == self.document) {
+            return;
+        }
+        self.document = document;
+        self.version += 1;
+        self.streams.retain(|stream| stream.upgrade().map(|stream| stream.notify_one()).is_some());
+    }
+}
+
+/// The inputs of one proxy.
 pub(crate) struct Followers {
     shared: Arc<Shared>,
-    service: String,
+    service: Arc<str>,
     token: Token,
-    running: BTreeMap<InputKey, AbortOnDropHandle<()>>,
-    sender: mpsc::Sender<Change>,
-    /// Changes of the inputs.
-    pub changes: mpsc::Receiver<Change>,
+    /// Inputs with the version that the stream has seen.
+    inputs: BTreeMap<InputKey, (Arc<Input>, u64)>,
+    changed: Arc<Notify>,
 }
 
 impl Followers {
-    pub(crate) fn new(shared: Arc<Shared>, service: String, token: Token) -> Self {
-        let (sender, changes) = mpsc::channel(CHANGES_MAX);
-        Self { shared, service, token, running: BTreeMap::new(), sender, changes }
+    pub(crate) fn new(shared: Arc<Shared>, service: &str, token: Token) -> Self {
+        Self { shared, service: service.into(), token, inputs: BTreeMap::new(), changed: Arc::default() }
     }
 
     /// Follows exactly these inputs.
-    pub(crate) fn follow(&mut self, wanted: &BTreeSet<InputKey>) {
-        self.running.retain(|key, _| wanted.contains(key));
+    pub(crate) fn follow(&mut self, wanted: BTreeSet<InputKey>) {
+        self.inputs.retain(|key, _| wanted.contains(key));
         for key in wanted {
-            if !self.running.contains_key(key) {
-                let follower = Follower {
-                    shared: Arc::clone(&self.shared),
-                    service: self.service.clone(),
-                    token: self.token.clone(),
-                    key: key.clone(),
-                    sender: self.sender.clone(),
-                };
-                self.running.insert(key.clone(), AbortOnDropHandle::new(tokio::spawn(follower.run())));
+            if !self.inputs.contains_key(&key) {
+                let source = Source { service: Arc::clone(&self.service), token: self.token.clone(), key: key.clone() };
+                let input = self.shared.inputs.get(&self.shared, &source);
+                input.state().notify(&self.changed);
+                // Another stream may have read it already.
+                self.changed.notify_one();
+                self.inputs.insert(key, (input, 0));
+            }
+        }
+    }
+
+    /// Waits for changes. Nothing is lost if the future is dropped.
+    pub(crate) async fn changes(&mut self) -> Vec<Change> {
+        loop {
+            self.changed.notified().await;
+            let changes: Vec<Change> = self.inputs.iter_mut().filter_map(changed).collect();
+            if !changes.is_empty() {
+                return changes;
             }
         }
     }
 }
 
-/// Follows one input.
-struct Follower {
-    shared: Arc<Shared>,
-    service: String,
-    token: Token,
-    key: InputKey,
-    sender: mpsc::Sender<Change>,
+/// Returns the document of an input if its version is new.
+fn changed((key, (input, seen)): (&InputKey, &mut (Arc<Input>, u64))) -> Option<Change> {
+    let state = input.state();
+    let is_new = state.version != *seen;
+    *seen = state.version;
+    is_new.then(|| (key.clone(), state.document.clone()))
 }
 
-impl Follower {
-    /// Sends each new document, until nobody receives them.
+/// Keeps one input current.
+struct InputQuery {
+    shared: Arc<Shared>,
+    source: Source,
+    state: Arc<Mutex<InputState>>,
+}
+
+impl InputQuery {
+    /// Stores each new document. Never ends.
     async fn run(self) {
         let (mut index, mut failures) = (0, 0);
-        let mut last = None;
         loop {
             match self.read(index).await {
                 Ok((document, next)) => {
                     (index, failures) = (next, 0);
-                    if last.as_ref() == Some(&document) {
-                        continue;
-                    }
-                    last = Some(document.clone());
-                    if self.sender.send((self.key.clone(), Some(document))).await.is_err() {
-                        return;
-                    }
+                    self.set(Some(document));
                 }
                 Err(error) => {
                     if failures == 0 {
-                        tracing::warn!(target: "agent::xds", service = self.service, input = ?self.key, %error, "cannot read a part of a proxy's configuration, will retry");
+                        let Source { service, key, .. } = &self.source;
+                        tracing::warn!(target: "agent::xds", %service, input = ?key, %error, "cannot read a part of a proxy's configuration, will retry");
                     }
-                    if self.sender.send((self.key.clone(), None)).await.is_err() {
-                        return;
-                    }
-                    let pause = RETRY_FIRST.saturating_mul(1 << failures.min(10)).min(RETRY_MAX);
+                    self.set(None);
+                    let pause = retry::pause(failures, RETRY_FIRST, RETRY_MAX);
                     failures += 1;
                     sleep(pause.mul_f64(rand::random_range(0.75..1.0))).await;
                 }
@@ -103,21 +176,29 @@ impl Follower {
         }
     }
 
+    fn set(&self, document: Option<Bytes>) {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).set(document);
+    }
+
     /// Returns the document once its index is above `index`, or after a while, and its index.
     async fn read(&self, index: u64) -> Result<(Bytes, u64), RequestError> {
         let (shared, deadline) = (&self.shared, Instant::now() + WAIT);
         let Some((datacenter, query, filter)) = self.query() else {
-            return match &self.key {
+            return match &self.source.key {
                 InputKey::PreparedQuery { name } => self.execute(name, index).await,
                 key => {
-                    let host_names = if let InputKey::Leaf { host_names } = key { host_names.as_slice() } else { &[] };
-                    let subject = (self.service.as_str(), host_names);
-                    let leaf = shared.leaf_certificates.get(&shared.backend, subject, &self.token, index, deadline);
+                    let subject = match key {
+                        InputKey::Leaf { host_names } => (&*self.source.service, host_names.as_slice()),
+                        InputKey::LeafOf { service } => (service.as_str(), &[][..]),
+                        _ => (&*self.source.service, &[][..]),
+                    };
+                    let leaf =
+                        shared.leaf_certificates.get(&shared.backend, subject, &self.source.token, index, deadline);
                     leaf.await.map(|(leaf, _)| (leaf.json, leaf.index))
                 }
             };
         };
-        let key = Key { datacenter, token: self.token.secret().to_owned(), query, filter, form: Form::Json };
+        let key = Key { datacenter, token: self.source.token.secret().to_owned(), query, filter, form: Form::Json };
         if let Some((held, _)) = shared.cache.get(&shared.backend, &key, index, deadline).await?
             && let CachedBody::Json(json) = held.body
         {
@@ -134,17 +215,21 @@ impl Follower {
     fn query(&self) -> Option<(String, Query, String)> {
         let entry = |kind, name: &str| MeshQuery::ConfigEntry { kind, name: name.to_owned() };
         let own = |query| Some((String::new(), Query::Mesh(query), String::new()));
-        match &self.key {
-            InputKey::Leaf { .. } | InputKey::PreparedQuery { .. } => None,
+        match &self.source.key {
+            InputKey::Leaf { .. } | InputKey::LeafOf { .. } | InputKey::PreparedQuery { .. } => None,
             InputKey::Roots => own(MeshQuery::CaRoots),
-            InputKey::ServiceDefaults => own(entry(EntryKind::ServiceDefaults, &self.service)),
+            InputKey::ServiceDefaults => own(entry(EntryKind::ServiceDefaults, &self.source.service)),
             InputKey::ProxyDefaults => own(entry(EntryKind::ProxyDefaults, "global")),
-            InputKey::Intentions => {
-                own(MeshQuery::IntentionMatch { side: IntentionSide::Destination, names: vec![self.service.clone()] })
+            InputKey::Intentions => own(intentions_of(&self.source.service)),
+            InputKey::IntentionsOf { service } => own(intentions_of(service)),
+            InputKey::InstancesOutside { service } => {
+                let (service, tags) = (service.as_str().into(), Vec::new());
+                let (near, meta) = (Default::default(), Default::default());
+                Some((String::new(), Query::ServiceHealth { service, tags, passing: false, near, meta }, String::new()))
             }
             InputKey::ConfigEntry { kind, name } => own(entry(*kind, name)),
             InputKey::ConfigEntries { kind } => own(MeshQuery::ConfigEntries { kind: Some(*kind) }),
-            InputKey::GatewayServices => own(MeshQuery::GatewayServices { gateway: self.service.as_str().into() }),
+            InputKey::GatewayServices => own(MeshQuery::GatewayServices { gateway: (&*self.source.service).into() }),
             InputKey::Chain(chain) => own(chain_query(chain)),
             InputKey::Instances { service, datacenter, filter } => {
                 let service = service.as_str().into();
@@ -172,7 +257,7 @@ impl Follower {
 
     async fn ask(&self, datacenter: String, options: ReadOptions, query: Query) -> Result<(Bytes, u64), RequestError> {
         let action = Action::Read(ReadOptions { form: Form::Json, ..options }, query);
-        let request = Request { datacenter, token: self.token.clone(), action };
+        let request = Request { datacenter, token: self.source.token.clone(), action };
         match self.shared.backend.call(request).await? {
             Response::Read(meta, Body::Json { json, .. }) => Ok((json, meta.index)),
             _ => Err(RequestError::new(server::request::ErrorKind::Failed, "unexpected response from the server")),
@@ -187,6 +272,10 @@ fn sorted(result: Bytes) -> Bytes {
         nodes.sort_by_cached_key(Json::to_string);
     }
     json.to_string().into()
+}
+
+fn intentions_of(service: &str) -> MeshQuery {
+    MeshQuery::IntentionMatch { side: IntentionSide::Destination, names: vec![service.to_owned()] }
 }
 
 fn chain_query(chain: &ChainKey) -> MeshQuery {

@@ -1,10 +1,11 @@
 //! Serves the configuration of Envoy proxies (xDS) on the gRPC port of an agent.
 //!
-//! `grpc` are frames and statuses, `stream` serves one proxy, `follow` reads the inputs of its configuration. What follows from
-//! them is computed by the crate `xds`.
+//! `grpc` are frames and statuses, `stream` serves one proxy, `registration` finds it, `follow` reads the inputs of its
+//! configuration. What follows from them is computed by the crate `xds`.
 
 mod follow;
 mod grpc;
+mod registration;
 mod status;
 mod stream;
 
@@ -12,6 +13,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener as StdListener};
 use std::sync::Arc;
 
+use acl::{Level, Resource};
 use backend::Backend;
 use backend::acl_resolver::AclResolver;
 use backend::cache::AnswerCache;
@@ -20,10 +22,12 @@ use bytes::Bytes;
 use h2::server::{Connection, SendResponse};
 use http::{HeaderMap, Request};
 use local::LocalAgent;
-use model::{ExposedPath, ServiceId, Token};
+use model::{ExposedPath, NodeService, ServiceId, Token};
+use rpc::tls::AgentTls;
+use server::request::{ErrorKind, RequestError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use xds::Proxy;
@@ -31,10 +35,15 @@ use xds::limits::{HANDSHAKE_TIMEOUT, RETRY_FIRST, STREAMS_MAX};
 
 use grpc::{Code, Requests, Status};
 
+pub use follow::FollowedInputs;
 pub use status::Proxies;
 
 /// Versions of Envoy that the tests run.
-pub const SUPPORTED_VERSIONS: [&str; 1] = ["1.40.2"];
+pub const SUPPORTED_VERSIONS: [&str; 1] = [model::ENVOY_VERSION];
+
+/// Kinds of services that Envoy can be.
+const ENVOY_KINDS: [&str; 4] =
+    [model::CONNECT_PROXY, model::INGRESS_GATEWAY, model::API_GATEWAY, model::TERMINATING_GATEWAY];
 
 /// The only method.
 const DELTA: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
@@ -51,6 +60,8 @@ pub struct Shared {
     pub local: Arc<LocalAgent>,
     /// Cache of the inputs.
     pub cache: Arc<AnswerCache>,
+    /// Inputs that streams follow now.
+    pub inputs: FollowedInputs,
     /// Certificates of local services.
     pub leaf_certificates: Arc<LeafCertCache>,
     /// Datacenter of this agent.
@@ -64,8 +75,8 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Returns a registered proxy with the paths that checks of its service request.
-    fn proxy(&self, id: &str) -> Result<Proxy, Status> {
+    /// Returns a proxy that is registered with this agent, with the paths that checks of its service request.
+    fn local_proxy(&self, id: &str) -> Result<Proxy, Status> {
         let unknown =
             || Status::new(Code::NotFound, format!("no service with the ID {id:?} is registered with this agent"));
         let (service, exposed_checks) = self.local.with_registry(|registry| {
@@ -76,15 +87,29 @@ impl Shared {
             let paths = exposed.filter_map(|entry| exposed_path(entry.spec.as_ref()?, entry.check.exposed_port));
             Ok((service, paths.collect()))
         })?;
-        if ![model::CONNECT_PROXY, model::INGRESS_GATEWAY, model::API_GATEWAY].contains(&service.kind.as_str()) {
-            let text = format!(
-                "service {id:?} is neither a sidecar proxy, an ingress gateway nor an API gateway; others are not supported"
-            );
+        self.proxy(service, exposed_checks)
+    }
+
+    /// Checks that a token may represent a service.
+    async fn authorize(&self, token: &Token, service: &str) -> Result<(), Status> {
+        let caller = self.rights.caller(token).await.map_err(refusal)?;
+        caller.require(Resource::Service, service, Level::Write).map_err(refusal)
+    }
+
+    /// Returns the proxy of a registration.
+    fn proxy(&self, service: Arc<NodeService>, exposed_checks: Vec<ExposedPath>) -> Result<Proxy, Status> {
+        if !ENVOY_KINDS.contains(&service.kind.as_str()) {
+            let text = format!("service {:?} is neither a sidecar proxy nor a gateway that needs Envoy", &*service.id);
             return Err(Status::new(Code::Unimplemented, text));
         }
         let (datacenter, dns_domain) = (self.datacenter.clone(), self.dns_domain.clone());
         Ok(Proxy { service, datacenter, dns_domain, allows_by_default: self.allows_by_default, exposed_checks })
     }
+}
+
+fn refusal(error: RequestError) -> Status {
+    let code = if error.kind == ErrorKind::Denied { Code::PermissionDenied } else { Code::Unavailable };
+    Status::new(code, error.message)
 }
 
 /// Returns the path that a check requests on an exposed port.
@@ -111,41 +136,73 @@ fn exposed_path(check: &local::CheckSpec, listener_port: i64) -> Option<ExposedP
 pub fn bind(addresses: &[SocketAddr]) -> io::Result<Vec<StdListener>> {
     let bind = |address: &SocketAddr| {
         let socket = StdListener::bind(address).and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
-        socket
-            .map_err(|error| io::Error::new(error.kind(), format!("cannot listen on ports.grpc at {address}: {error}")))
+        socket.map_err(|error| {
+            io::Error::new(
+                error.kind(),
+                format!("cannot serve Envoy proxies at {address}: {error}; see ports.grpc and ports.grpc_tls"),
+            )
+        })
     };
     addresses.iter().map(bind).collect()
 }
 
-/// Serves proxies until `stop` is cancelled.
+/// Serves proxies until `stop` is cancelled, on `sockets` without and on `tls_sockets` with TLS. `secure` are connections whose TLS
+/// handshake is complete.
 ///
 /// # Errors
 /// When a socket cannot be used.
-pub async fn serve(shared: Arc<Shared>, sockets: Vec<StdListener>, stop: CancellationToken) -> io::Result<()> {
+pub async fn serve<S>(
+    shared: Arc<Shared>,
+    sockets: Vec<StdListener>,
+    (tls_sockets, tls): (Vec<StdListener>, Arc<AgentTls>),
+    mut secure: mpsc::Receiver<S>,
+    stop: CancellationToken,
+) -> io::Result<()>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
     let places = Arc::new(Semaphore::new(STREAMS_MAX));
-    for socket in sockets {
+    let tls_sockets = tls_sockets.into_iter().map(|socket| (socket, Some(Arc::clone(&tls))));
+    for (socket, tls) in sockets.into_iter().map(|socket| (socket, None)).chain(tls_sockets) {
         let socket = TcpListener::from_std(socket)?;
-        tokio::spawn(accept(socket, Arc::clone(&shared), Arc::clone(&places), stop.clone()));
+        tokio::spawn(accept(socket, tls, Arc::clone(&shared), Arc::clone(&places), stop.clone()));
+    }
+    while let Some(Some(stream)) = stop.run_until_cancelled(secure.recv()).await {
+        let (shared, places, stop) = (Arc::clone(&shared), Arc::clone(&places), stop.clone());
+        tokio::spawn(async move { stop.run_until_cancelled(serve_connection(stream, &shared, &places)).await });
     }
     stop.cancelled().await;
     Ok(())
 }
 
-async fn accept(socket: TcpListener, shared: Arc<Shared>, places: Arc<Semaphore>, stop: CancellationToken) {
+async fn accept(
+    socket: TcpListener,
+    tls: Option<Arc<AgentTls>>,
+    shared: Arc<Shared>,
+    places: Arc<Semaphore>,
+    stop: CancellationToken,
+) {
     loop {
         let accepted = tokio::select! {
             accepted = socket.accept() => accepted,
             () = stop.cancelled() => return,
         };
         match accepted {
-            Ok((stream, _)) => {
-                let (shared, places) = (Arc::clone(&shared), Arc::clone(&places));
-                let stop = stop.clone();
-                tokio::spawn(async move {
+            Ok((stream, peer)) => {
+                let (tls, shared, places) = (tls.clone(), Arc::clone(&shared), Arc::clone(&places));
+                let serve = async move {
                     // Options of a socket that is closed already do not matter.
                     let _ = rpc::connection::tune(&stream);
-                    stop.run_until_cancelled(serve_connection(stream, &shared, &places)).await;
-                });
+                    let Some(tls) = tls else { return serve_connection(stream, &shared, &places).await };
+                    match tls.accept_grpc(stream).await {
+                        Ok(stream) => serve_connection(stream, &shared, &places).await,
+                        Err(cause) => {
+                            tracing::info!(target: "agent::xds", %peer, cause, "the TLS handshake of a proxy failed");
+                        }
+                    }
+                };
+                let stop = stop.clone();
+                tokio::spawn(async move { stop.run_until_cancelled(serve).await });
             }
             Err(error) => {
                 // Out of file descriptors, most likely: without a pause this loop would spin.

@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use acl::{Level, Resource};
 use model::Token;
-use server::request::{ErrorKind, RequestError};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use xds::discovery::{DeltaDiscoveryRequest, Node};
 use xds::limits::{AUTHORIZE_INTERVAL, HANDSHAKE_TIMEOUT};
-use xds::{InputKey, Inputs, Kind, Proxy, Session, Snapshot, affected, wanted};
+use xds::{Inputs, Kind, Proxy, Session, Snapshot, affected, leads_to_others, wanted};
 
 use crate::Shared;
 use crate::follow::{Change, Followers};
 use crate::grpc::{Code, Requests, Responses, Status};
+use crate::registration::Registration;
 use crate::status::{Connected, View};
 
 /// Serves a stream until the proxy or an error ends it.
@@ -46,9 +45,8 @@ async fn run(
     let Some(mut first) = first? else { return Ok(()) };
     let node = first.node.take().filter(|node| !node.id.is_empty());
     let node = node.ok_or_else(|| Status::new(Code::InvalidArgument, "the first request does not name the proxy"))?;
-    let mut registrations = shared.local.watch();
-    registrations.borrow_and_update();
-    let proxy = shared.proxy(&node.id)?;
+    let mut registration = Registration::new(shared, &token, &node).await?;
+    let proxy = registration.first().await?;
     let mut stream = Stream::new(Arc::clone(shared), token, proxy);
     stream.authorize().await?;
     let (connected, mut views) = Connected::new(&shared.proxies, &node.id, &stream.proxy.identity(), version(&node));
@@ -64,8 +62,8 @@ async fn run(
                 Some(request) => stream.handle(request, &connected)?,
                 None => return Ok(()),
             },
-            Some(change) = stream.followers.changes.recv() => stream.take_changes(change),
-            _ = registrations.changed() => stream.read_registration(&node.id)?,
+            changes = stream.followers.changes() => stream.take_changes(changes),
+            proxy = registration.next() => stream.replace(proxy?)?,
             _ = authorization.tick() => stream.authorize().await?,
             Some(view) = views.recv() => stream.show(view),
         }
@@ -83,17 +81,14 @@ fn version(node: &Node) -> String {
 
 impl Stream {
     fn new(shared: Arc<Shared>, token: Token, proxy: Proxy) -> Self {
-        let service = proxy.identity();
-        let followers = Followers::new(Arc::clone(&shared), service, token.clone());
+        let followers = Followers::new(Arc::clone(&shared), &proxy.identity(), token.clone());
         let (inputs, session) = (Inputs::default(), Session::default());
         Self { shared, token, proxy, inputs, session, followers, is_complete: false }
     }
 
     /// Checks that the token may represent the service.
     async fn authorize(&self) -> Result<(), Status> {
-        let service = self.proxy.identity();
-        let caller = self.shared.rights.caller(&self.token).await.map_err(refusal)?;
-        caller.require(Resource::Service, &service, Level::Write).map_err(refusal)
+        self.shared.authorize(&self.token, &self.proxy.identity()).await
     }
 
     fn handle(&mut self, request: DeltaDiscoveryRequest, connected: &Connected) -> Result<(), Status> {
@@ -107,18 +102,16 @@ impl Stream {
         Ok(())
     }
 
-    /// Takes a change, and those that wait behind it.
-    fn take_changes(&mut self, change: Change) {
-        let mut next = Some(change);
-        let mut keys: Vec<InputKey> = Vec::new();
-        while let Some((key, document)) = next {
-            if self.inputs.set(key.clone(), document) {
-                self.session.outdate(affected(&key));
-                keys.push(key);
+    fn take_changes(&mut self, changes: Vec<Change>) {
+        let mut needs_others = !self.is_complete;
+        for (key, document) in changes {
+            let (kinds, has_others) = (affected(&key), leads_to_others(&key));
+            if self.inputs.set(key, document) {
+                self.session.outdate(kinds);
+                needs_others |= has_others;
             }
-            next = self.followers.changes.try_recv().ok();
         }
-        if !keys.is_empty() {
+        if needs_others {
             self.follow();
         }
     }
@@ -128,12 +121,11 @@ impl Stream {
         let wanted = wanted(&self.proxy, &self.inputs);
         self.inputs.retain(&wanted);
         self.is_complete = wanted.iter().all(|key| self.inputs.has(key));
-        self.followers.follow(&wanted);
+        self.followers.follow(wanted);
     }
 
-    /// Reads the registration again. The proxy keeps its configuration when it is gone.
-    fn read_registration(&mut self, id: &str) -> Result<(), Status> {
-        let proxy = self.shared.proxy(id)?;
+    /// Uses a new registration.
+    fn replace(&mut self, proxy: Proxy) -> Result<(), Status> {
         if proxy == self.proxy {
             return Ok(());
         }
@@ -168,9 +160,4 @@ impl Stream {
         // The one who asked may have hung up.
         let _ = view.send(crate::status::configuration(&snapshot));
     }
-}
-
-fn refusal(error: RequestError) -> Status {
-    let code = if error.kind == ErrorKind::Denied { Code::PermissionDenied } else { Code::Unavailable };
-    Status::new(code, error.message)
 }

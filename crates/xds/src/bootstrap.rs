@@ -22,6 +22,8 @@ const DOG_STATSD: &str = "envoy.config.metrics.v3.DogStatsdSink";
 pub struct Bootstrap {
     /// ID of the proxy's registration.
     pub proxy_id: String,
+    /// Node with the registration, for a proxy that is registered only in the catalog; empty for one of the agent.
+    pub node_name: String,
     /// Service that the proxy represents.
     pub service: String,
     /// Datacenter of the agent.
@@ -30,7 +32,7 @@ pub struct Bootstrap {
     pub agent: (String, u16),
     /// CA certificates of the agent's gRPC port, PEM; `None` without TLS.
     pub agent_ca: Option<String>,
-    /// Address where a gateway answers `/ready`; `None` for sidecars, whose health checks connect to their listener.
+    /// Address that answers `/ready`; `None` if health checks connect to the listener, as those of sidecars do.
     pub ready: Option<SocketAddr>,
     /// Address of Envoy's administration interface.
     pub admin: SocketAddr,
@@ -95,6 +97,9 @@ impl Bootstrap {
             "stats_config": self.statistics()?,
             "dynamic_resources": self.dynamic_resources(),
         });
+        if !self.node_name.is_empty() {
+            document["node"]["metadata"]["node_name"] = self.node_name.as_str().into();
+        }
         let interval = setting(&self.config, "envoy_stats_flush_interval");
         let tracing = self.json("envoy_tracing_json")?;
         for (name, value) in [("stats_flush_interval", interval), ("tracing", tracing), ("stats_sinks", sinks.into())] {
@@ -116,7 +121,9 @@ impl Bootstrap {
         agent["typed_extension_protocol_options"] = json!({ message: options });
         if let Some(roots) = &self.agent_ca {
             let validation = json!({"trusted_ca": {"inline_string": roots}});
-            let common = json!({"validation_context": validation, "alpn_protocols": ["h2"]});
+            // Without this, Envoy connects with TLS 1.2 only.
+            let parameters = json!({"tls_maximum_protocol_version": "TLSv1_3"});
+            let common = json!({"tls_params": parameters, "validation_context": validation, "alpn_protocols": ["h2"]});
             let message = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";
             agent["transport_socket"] = extension("tls", message, json!({"common_tls_context": common}));
         }
@@ -254,6 +261,7 @@ mod tests {
     fn bootstrap(config: Json) -> Bootstrap {
         Bootstrap {
             proxy_id: "web-sidecar-proxy".to_owned(),
+            node_name: String::new(),
             service: "web".to_owned(),
             datacenter: "dc1".to_owned(),
             agent: ("127.0.0.1".to_owned(), 8502),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use connect_ca::Identity;
-use model::{ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, ExposedPath, Json, Node, Status};
+use model::{ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, ExposedPath, Json, Status};
 use serde::Deserialize as _;
 use serde_json::json;
 
@@ -194,7 +194,7 @@ fn instances(snapshot: &Snapshot<'_>, target: &ChainTarget) -> Vec<Endpoint> {
 }
 
 fn endpoint(row: &CheckServiceNode, is_remote: bool, only_passing: bool) -> Option<Endpoint> {
-    let (service, node) = (&row.service, &row.node);
+    let service = &row.service;
     let has = |status: Status| row.checks.iter().any(|check| check.status == status.as_str());
     let weight = match (has(Status::Critical), has(Status::Warning)) {
         (true, _) => return None,
@@ -202,19 +202,8 @@ fn endpoint(row: &CheckServiceNode, is_remote: bool, only_passing: bool) -> Opti
         (_, true) => service.weights.warning,
         _ => service.weights.passing,
     };
-    let wan = service.tagged_addresses.get("wan").filter(|_| is_remote);
-    let (host, port) = match wan {
-        Some(wan) => (wan.address.as_str(), wan.port),
-        None if !service.address.is_empty() => (service.address.as_str(), service.port),
-        None if is_remote => (wan_address(node), service.port),
-        None => (node.address.as_str(), service.port),
-    };
-    (port > 0).then(|| Endpoint { host: host.to_owned(), port, weight: weight.max(1) })
-}
-
-fn wan_address(node: &Node) -> &str {
-    let tagged = node.tagged_addresses.as_ref().and_then(|addresses| addresses.get("wan"));
-    tagged.unwrap_or(&node.address)
+    let (host, port) = row.address(is_remote)?;
+    Some(Endpoint { host: host.to_owned(), port, weight: weight.max(1) })
 }
 
 /// Returns the instances that a prepared query has found.

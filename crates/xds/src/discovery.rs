@@ -40,9 +40,36 @@ pub struct Node {
     /// Service that it represents.
     #[prost(string, tag = "2")]
     pub cluster: String,
+    /// Metadata from its bootstrap configuration.
+    #[prost(message, optional, tag = "3")]
+    pub metadata: Option<Metadata>,
     /// Version of the program.
     #[prost(message, optional, tag = "8")]
     pub user_agent_build_version: Option<BuildVersion>,
+}
+
+/// Metadata (`google.protobuf.Struct`).
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Metadata {
+    /// Values by name.
+    #[prost(map = "string, message", tag = "1")]
+    pub fields: HashMap<String, MetadataValue>,
+}
+
+impl Metadata {
+    /// Returns a text that is not empty.
+    #[must_use]
+    pub fn text(&self, name: &str) -> Option<&str> {
+        self.fields.get(name).map(|value| value.text.as_str()).filter(|text| !text.is_empty())
+    }
+}
+
+/// A value of metadata (`google.protobuf.Value`).
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct MetadataValue {
+    /// Text; empty for other types.
+    #[prost(string, tag = "3")]
+    pub text: String,
 }
 
 /// Version of a program (`envoy.config.core.v3.BuildVersion`).

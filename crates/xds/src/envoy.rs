@@ -44,11 +44,12 @@ pub(crate) fn separate_filter(name: &str, message: &str) -> Json {
     json!({"name": name, "config_discovery": {"config_source": this_stream(), "type_urls": type_urls}})
 }
 
-/// Returns TLS settings for accepted connections: callers must show a certificate of the mesh.
-pub(crate) fn inbound_tls() -> Json {
+/// Returns TLS settings for accepted connections: callers must show a certificate of the mesh. `leaf` is the secret with the
+/// certificate that they see.
+pub(crate) fn inbound_tls(leaf: &str) -> Json {
     let common = json!({
         "tls_params": {"tls_minimum_protocol_version": "TLSv1_2"},
-        "tls_certificate_sds_secret_configs": [secret(LEAF)],
+        "tls_certificate_sds_secret_configs": [secret(leaf)],
         "validation_context_sds_secret_config": secret(ROOTS),
     });
     let message = "envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext";

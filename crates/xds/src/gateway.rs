@@ -1,7 +1,7 @@
 //! Gateways into the mesh. The entries `ingress-gateway` and `api-gateway` describe the same in two ways: listeners for callers
 //! outside of the mesh, and the services behind them.
 
-use model::{API_GATEWAY, EntryKind, INGRESS_GATEWAY, Json};
+use model::{API_GATEWAY, EntryKind, INGRESS_GATEWAY, Json, TERMINATING_GATEWAY};
 use serde_json::json;
 
 use crate::envoy::{LEAF, text};
@@ -70,6 +70,7 @@ pub(crate) fn entry_kind(proxy: &Proxy) -> Option<EntryKind> {
     match proxy.service.kind.as_str() {
         INGRESS_GATEWAY => Some(EntryKind::IngressGateway),
         API_GATEWAY => Some(EntryKind::ApiGateway),
+        TERMINATING_GATEWAY => Some(EntryKind::TerminatingGateway),
         _ => None,
     }
 }
@@ -88,6 +89,7 @@ pub(crate) fn inputs(proxy: &Proxy, kind: EntryKind) -> Vec<InputKey> {
 pub(crate) fn destinations(snapshot: &Snapshot<'_>, kind: EntryKind) -> Vec<Destination> {
     let mut found: Vec<Destination> = match kind {
         EntryKind::ApiGateway => api_gateway::destinations(snapshot),
+        EntryKind::TerminatingGateway => Vec::new(),
         _ => ingress_gateway::destinations(snapshot),
     };
     let mut names = std::collections::BTreeSet::new();
@@ -99,6 +101,7 @@ pub(crate) fn destinations(snapshot: &Snapshot<'_>, kind: EntryKind) -> Vec<Dest
 pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
     match entry_kind(snapshot.proxy) {
         Some(EntryKind::ApiGateway) => api_gateway::listeners(snapshot),
+        Some(EntryKind::TerminatingGateway) => Vec::new(),
         Some(_) => ingress_gateway::listeners(snapshot),
         None => Vec::new(),
     }

@@ -51,6 +51,21 @@ pub enum InputKey {
     },
     /// Services behind the gateway (`/v1/catalog/gateway-services`).
     GatewayServices,
+    /// Certificate and key of a service behind a terminating gateway.
+    LeafOf {
+        /// Name of the service.
+        service: String,
+    },
+    /// Intentions of a service behind a terminating gateway.
+    IntentionsOf {
+        /// Name of the service.
+        service: String,
+    },
+    /// Instances of a service outside of the mesh (`/v1/health/service`).
+    InstancesOutside {
+        /// Name of the service.
+        service: String,
+    },
     /// Result of a prepared query.
     PreparedQuery {
         /// Name of the query.

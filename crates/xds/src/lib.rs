@@ -22,9 +22,10 @@ mod routes;
 mod secrets;
 mod session;
 mod snapshot;
+mod terminating_gateway;
 
 pub use encode::EncodeError;
 pub use inputs::{ChainKey, InputKey, Inputs};
 pub use resource::{Kind, Resource, Version};
 pub use session::{Rejection, Session, SessionError};
-pub use snapshot::{Proxy, Snapshot, affected, wanted};
+pub use snapshot::{Proxy, Snapshot, affected, leads_to_others, wanted};

@@ -14,6 +14,9 @@ pub const NAMES_MAX: usize = 20_000;
 /// Time for the first request of a stream, and for the handshake of its connection.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Time for a proxy to appear in the catalog, because it may start before it is registered.
+pub const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// Interval at which the token of a stream is checked again.
 pub const AUTHORIZE_INTERVAL: Duration = Duration::from_secs(30);
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use model::{DiscoveryChain, ExposedPath, Json};
 use serde_json::json;
 
-use crate::envoy::{address, extension, inbound_tls, separate_filter, server_tls, this_stream};
+use crate::envoy::{LEAF, address, extension, inbound_tls, separate_filter, server_tls, this_stream};
 use crate::extensions::{Direction, http_filters};
 use crate::gateway::{self, GatewayListener, Traffic};
 use crate::intentions::{CONNECTIONS, HTTP_FILTER, NETWORK_FILTER, REQUESTS};
@@ -13,7 +13,8 @@ use crate::snapshot::{Snapshot, Upstream, is_http};
 use crate::{clusters, routes};
 
 const TCP_PROXY: &str = "envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy";
-const HTTP_MANAGER: &str = "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager";
+pub(crate) const HTTP_MANAGER: &str =
+    "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager";
 const ROUTER: &str = "envoy.extensions.filters.http.router.v3.Router";
 /// Name of the listener for callers, also in metrics.
 const PUBLIC: &str = "public_listener";
@@ -43,8 +44,7 @@ fn of_gateway(snapshot: &Snapshot<'_>) -> Vec<Json> {
         let chains: Vec<Json> = group.iter().filter_map(|listener| gateway_chain(snapshot, listener)).collect();
         let mut found = listener(&name, (&snapshot.bind_host(), port), "OUTBOUND", &Json::Null);
         if chains.iter().any(|chain| chain.get("filter_chain_match").is_some()) {
-            let message = "envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector";
-            found["listener_filters"] = json!([extension("tls_inspector", message, json!({}))]);
+            read_server_names(&mut found);
         }
         found["filter_chains"] = chains.into();
         Some(found)
@@ -79,7 +79,7 @@ fn gateway_chain(snapshot: &Snapshot<'_>, listener: &GatewayListener) -> Option<
 fn public(snapshot: &Snapshot<'_>) -> Json {
     let host = snapshot.bind_host();
     let port = snapshot.config("bind_port").as_i64().unwrap_or(snapshot.proxy.service.port);
-    let mut chain = json!({"transport_socket": inbound_tls()});
+    let mut chain = json!({"transport_socket": inbound_tls(LEAF)});
     if snapshot.is_http() {
         let mut manager = http_manager(snapshot, PUBLIC);
         manager["route_config"] = routes::to_local_service(snapshot);
@@ -87,14 +87,11 @@ fn public(snapshot: &Snapshot<'_>) -> Json {
         manager["forward_client_cert_details"] = "SANITIZE_SET".into();
         manager["set_current_client_cert_details"] =
             json!({"subject": true, "cert": true, "chain": true, "dns": true, "uri": true});
-        let mut filters = vec![separate_filter(REQUESTS, HTTP_FILTER)];
-        filters.extend(http_filters(&snapshot.settings["EnvoyExtensions"], Direction::Inbound));
-        filters.push(extension("router", ROUTER, json!({})));
-        manager["http_filters"] = filters.into();
+        manager["http_filters"] = inbound_filters(snapshot, REQUESTS);
         chain["filters"] = json!([extension("http", HTTP_MANAGER, manager)]);
     } else {
         // Envoy closes the open connections of a filter chain that is gone. So a new denial gives the chain another name.
-        chain["name"] = format!("denied: {}", snapshot.policy().denied().join(", ")).into();
+        chain["name"] = format!("denied: {}", snapshot.own_policies().0.denied().join(", ")).into();
         chain["filters"] =
             json!([separate_filter(CONNECTIONS, NETWORK_FILTER), tcp_proxy(snapshot, PUBLIC, clusters::LOCAL_SERVICE)]);
     }
@@ -103,6 +100,20 @@ fn public(snapshot: &Snapshot<'_>) -> Json {
         listener["connection_balance_config"] = json!({"exact_balance": {}});
     }
     listener
+}
+
+/// Returns the filters for requests of callers in the mesh, which begin with the intentions: the resource with this name.
+pub(crate) fn inbound_filters(snapshot: &Snapshot<'_>, intentions: &str) -> Json {
+    let mut filters = vec![separate_filter(intentions, HTTP_FILTER)];
+    filters.extend(http_filters(&snapshot.settings["EnvoyExtensions"], Direction::Inbound));
+    filters.push(extension("router", ROUTER, json!({})));
+    filters.into()
+}
+
+/// Lets a listener choose between its filter chains by the server name of a connection.
+pub(crate) fn read_server_names(listener: &mut Json) {
+    let message = "envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector";
+    listener["listener_filters"] = json!([extension("tls_inspector", message, json!({}))]);
 }
 
 /// Returns the local listener of an upstream; `None` if its chain cannot be compiled.
@@ -147,7 +158,7 @@ fn exposed_path(snapshot: &Snapshot<'_>, path: &ExposedPath) -> Json {
     listener(&name, (&snapshot.bind_host(), path.listener_port), "INBOUND", &chain)
 }
 
-fn listener(name: &str, (host, port): (&str, i64), direction: &str, chain: &Json) -> Json {
+pub(crate) fn listener(name: &str, (host, port): (&str, i64), direction: &str, chain: &Json) -> Json {
     json!({
         "name": format!("{name}:{host}:{port}"),
         "address": address(host, port),
@@ -156,13 +167,13 @@ fn listener(name: &str, (host, port): (&str, i64), direction: &str, chain: &Json
     })
 }
 
-fn tcp_proxy(snapshot: &Snapshot<'_>, statistics: &str, cluster: &str) -> Json {
+pub(crate) fn tcp_proxy(snapshot: &Snapshot<'_>, statistics: &str, cluster: &str) -> Json {
     let settings = json!({"stat_prefix": statistics, "cluster": cluster, "access_log": snapshot.access_logs()});
     extension("tcp", TCP_PROXY, settings)
 }
 
 /// Returns the settings that every HTTP listener has: different spellings of a path must not get around a rule.
-fn http_manager(snapshot: &Snapshot<'_>, statistics: &str) -> Json {
+pub(crate) fn http_manager(snapshot: &Snapshot<'_>, statistics: &str) -> Json {
     json!({
         "stat_prefix": statistics,
         "access_log": snapshot.access_logs(),

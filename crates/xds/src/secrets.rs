@@ -4,21 +4,26 @@ use model::Json;
 use serde_json::json;
 
 use crate::envoy::{LEAF, ROOTS, list, text};
-use crate::gateway;
 use crate::inputs::InputKey;
 use crate::snapshot::Snapshot;
+use crate::{gateway, terminating_gateway};
 
 /// Returns the certificate of the service, the roots that certificates of others are verified with, and the certificates that a
 /// gateway shows to callers outside of the mesh.
 pub(crate) fn secrets(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
+    let of_services = if snapshot.is_terminating() { terminating_gateway::certificates(snapshot) } else { Vec::new() };
     let mut secrets = Vec::new();
-    let leaf = snapshot.inputs.json(&snapshot.leaf());
-    if !leaf.is_null() {
+    for (name, key) in std::iter::once((LEAF.to_owned(), snapshot.leaf())).chain(of_services) {
+        let leaf = snapshot.inputs.json(&key);
+        if leaf.is_null() {
+            continue;
+        }
         let certificate = json!({
             "certificate_chain": {"inline_string": text(&leaf, "CertPEM")},
             "private_key": {"inline_string": text(&leaf, "PrivateKeyPEM")},
         });
-        secrets.push((LEAF.to_owned(), json!({"name": LEAF, "tls_certificate": certificate})));
+        let secret = json!({"name": name, "tls_certificate": certificate});
+        secrets.push((name, secret));
     }
     let roots = snapshot.inputs.json(&InputKey::Roots);
     let roots: String = list(&roots, "Roots").iter().map(|root| text(root, "RootCert")).collect();

@@ -12,7 +12,7 @@ use crate::envoy::text;
 use crate::inputs::{ChainKey, InputKey, Inputs};
 use crate::intentions::{self, Policy};
 use crate::resource::{Kind, Resource};
-use crate::{access_log, clusters, gateway, listeners, routes, secrets};
+use crate::{access_log, clusters, gateway, listeners, routes, secrets, terminating_gateway};
 
 /// A proxy and its place.
 #[derive(Clone, Debug, PartialEq)]
@@ -86,12 +86,37 @@ pub fn wanted(proxy: &Proxy, inputs: &Inputs) -> BTreeSet<InputKey> {
     let snapshot = Snapshot::new(proxy, inputs);
     wanted.insert(snapshot.leaf());
     wanted.extend(gateway::certificates(&snapshot).into_iter().map(|(_, key)| key));
+    if snapshot.is_terminating() {
+        wanted.extend(terminating_gateway::inputs(&snapshot));
+    }
     for upstream in &snapshot.upstreams {
         wanted.insert(upstream.input.clone());
         let targets = upstream.chain.iter().flat_map(|chain| chain.targets.values());
         wanted.extend(targets.map(|target| snapshot.instances(target)));
     }
     wanted
+}
+
+/// Returns whether the result of [`wanted`] depends on an input.
+#[must_use]
+pub fn leads_to_others(key: &InputKey) -> bool {
+    match key {
+        InputKey::ServiceDefaults
+        | InputKey::ProxyDefaults
+        | InputKey::ConfigEntry { .. }
+        | InputKey::ConfigEntries { .. }
+        | InputKey::GatewayServices
+        | InputKey::Chain(_) => true,
+        InputKey::Roots
+        | InputKey::Leaf { .. }
+        | InputKey::LeafOf { .. }
+        | InputKey::Intentions
+        | InputKey::IntentionsOf { .. }
+        | InputKey::Instances { .. }
+        | InputKey::InstancesOutside { .. }
+        | InputKey::Gateways { .. }
+        | InputKey::PreparedQuery { .. } => false,
+    }
 }
 
 /// Returns the kinds of resources that depend on an input.
@@ -104,14 +129,15 @@ pub fn affected(key: &InputKey) -> &'static [Kind] {
         | InputKey::ConfigEntry { .. }
         | InputKey::ConfigEntries { .. }
         | InputKey::GatewayServices => &Kind::ALL,
-        InputKey::Leaf { .. } => &[Kind::Secret],
+        InputKey::Leaf { .. } | InputKey::LeafOf { .. } => &[Kind::Secret],
         // Listeners of TCP services close connections that are no longer allowed.
-        InputKey::Intentions => &[Kind::Filter, Kind::Listener],
+        InputKey::Intentions | InputKey::IntentionsOf { .. } => &[Kind::Filter, Kind::Listener],
         InputKey::Chain(_) => &[Kind::Cluster, Kind::Endpoints, Kind::Listener, Kind::Routes],
         // Instances with a host name are part of their cluster.
-        InputKey::Instances { .. } | InputKey::Gateways { .. } | InputKey::PreparedQuery { .. } => {
-            &[Kind::Cluster, Kind::Endpoints]
-        }
+        InputKey::Instances { .. }
+        | InputKey::InstancesOutside { .. }
+        | InputKey::Gateways { .. }
+        | InputKey::PreparedQuery { .. } => &[Kind::Cluster, Kind::Endpoints],
     }
 }
 
@@ -181,6 +207,11 @@ impl<'a> Snapshot<'a> {
         gateway::entry_kind(self.proxy).is_none()
     }
 
+    /// Returns whether the proxy is a gateway to services outside of the mesh.
+    pub(crate) fn is_terminating(&self) -> bool {
+        terminating_gateway::is_one(gateway::entry_kind(self.proxy))
+    }
+
     fn chain_key(&self, upstream: &Json, name: &str, datacenter: &str) -> ChainKey {
         let config = &upstream["Config"];
         let modes = [&upstream["MeshGateway"], &setting(config, "mesh_gateway"), &self.settings["MeshGateway"]];
@@ -234,24 +265,20 @@ impl<'a> Snapshot<'a> {
         is_http(self.config("protocol").as_str().unwrap_or_default())
     }
 
-    /// Returns the intentions that match the service.
-    fn intentions(&self) -> Vec<Intention> {
-        let matching = self.inputs.json(&InputKey::Intentions);
-        matching.get(&self.service).and_then(|all| Vec::deserialize(all).ok()).unwrap_or_default()
+    /// Returns the policy for callers of a service with these intentions, and the policy as it would be with the intentions that are
+    /// only tried, if there are any.
+    pub(crate) fn policies(&self, intentions: &InputKey, service: &str, is_http: bool) -> (Policy, Option<Policy>) {
+        let matching = self.inputs.json(intentions);
+        let all: Vec<Intention> = matching.get(service).and_then(|all| Vec::deserialize(all).ok()).unwrap_or_default();
+        let policy = |intentions| Policy::new(intentions, self.proxy.allows_by_default, is_http);
+        let enforced: Vec<Intention> = all.iter().filter(|intention| !intention.dry_run).cloned().collect();
+        let has_dry_run = enforced.len() < all.len();
+        (policy(enforced), has_dry_run.then(|| policy(all)))
     }
 
-    /// Returns the policy for callers.
-    pub(crate) fn policy(&self) -> Policy {
-        let mut intentions = self.intentions();
-        intentions.retain(|intention| !intention.dry_run);
-        Policy::new(intentions, self.proxy.allows_by_default, self.is_http())
-    }
-
-    /// Returns the policy as it would be with the intentions that are only tried; `None` without such.
-    fn dry_run_policy(&self) -> Option<Policy> {
-        let intentions = self.intentions();
-        let has_dry_run = intentions.iter().any(|intention| intention.dry_run);
-        has_dry_run.then(|| Policy::new(intentions, self.proxy.allows_by_default, self.is_http()))
+    /// Returns the policies for callers of the proxy's service.
+    pub(crate) fn own_policies(&self) -> (Policy, Option<Policy>) {
+        self.policies(&InputKey::Intentions, &self.service, self.is_http())
     }
 
     /// Returns the access logs for listeners.
@@ -263,12 +290,15 @@ impl<'a> Snapshot<'a> {
     #[must_use]
     pub fn documents(&self, kind: Kind) -> Vec<(String, Json)> {
         match kind {
+            Kind::Cluster | Kind::Filter | Kind::Listener if self.is_terminating() => {
+                terminating_gateway::documents(self, kind)
+            }
             Kind::Cluster => clusters::clusters(self),
             Kind::Endpoints => clusters::endpoints(self),
             Kind::Secret => secrets::secrets(self),
             Kind::Filter if !self.is_sidecar() => Vec::new(),
             Kind::Filter => {
-                let (policy, dry_run) = (self.policy(), self.dry_run_policy());
+                let (policy, dry_run) = self.own_policies();
                 let filter = intentions::filter(&policy, dry_run.as_ref(), &self.trust_domain, self.is_http());
                 vec![(text(&filter, "name").to_owned(), filter)]
             }

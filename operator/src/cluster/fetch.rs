@@ -25,6 +25,8 @@ pub struct Observed {
     pub servers: Workload,
     /// The client agents' DaemonSet.
     pub clients: Workload,
+    /// DaemonSet of the node proxies.
+    pub mesh: Workload,
     /// Name of the latest pod revision of the servers.
     pub revision: Option<String>,
     /// ID of the last restart request in the servers' pod template.
@@ -145,10 +147,12 @@ pub async fn fetch(client: &Client, ids: &KnownIds, names: &Names, token: &Token
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     let namespaces: Api<Namespace> = Api::all(client.clone());
     let (server_name, client_name, dns_name) = (names.server(), names.client(), names.dns_service());
+    let mesh_name = names.mesh();
     let server_query = ListParams::default().labels(&names.server_query());
-    let (statefulset, daemonset, dns, found, claims, home) = tokio::try_join!(
+    let (statefulset, daemonset, mesh, dns, found, claims, home) = tokio::try_join!(
         statefulsets.get_opt(&server_name),
         daemonsets.get_opt(&client_name),
+        daemonsets.get_opt(&mesh_name),
         services.get_opt(&dns_name),
         pods.list(&server_query),
         claims.list(&server_query),
@@ -174,6 +178,7 @@ pub async fn fetch(client: &Client, ids: &KnownIds, names: &Names, token: &Token
         restarted_by: statefulset.as_ref().and_then(restarted_by).unwrap_or_default(),
         servers: statefulset.as_ref().map(servers).unwrap_or_default(),
         clients: daemonset.as_ref().map(clients).unwrap_or_default(),
+        mesh: mesh.as_ref().map(clients).unwrap_or_default(),
         pods,
         claims: volumes,
         dns_address: dns.and_then(|service| service.spec?.cluster_ip).filter(|address| !address.is_empty()),

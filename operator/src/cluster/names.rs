@@ -1,13 +1,14 @@
 //! Names, labels and ports of everything that belongs to a cluster.
 
 use kube::ResourceExt;
+use kubernetes_catalog::node_access::ProxyAccount;
 use operator_api::{ConsulCluster, OtherCluster};
 use serde_json::{Value, json};
 
 /// File with keys and tokens in the settings of a server or client.
 pub const SECRET_FILE: &str = "secret.json";
 /// Field manager of all objects that the operator applies.
-pub const MANAGER: &str = "concord-operator";
+pub use operator_api::MANAGER;
 /// Annotation of a pod template with the hash of the settings that require a restart.
 pub const CONFIG_HASH: &str = "concord.dev/config-hash";
 /// Annotation of the servers' pod template with the ID of the last request that restarted all servers.
@@ -20,6 +21,8 @@ pub use operator_api::PORT_HTTP;
 pub const PORT_HTTPS: u16 = 8501;
 /// Port of an agent's DNS server.
 pub const PORT_DNS: u16 = 8600;
+/// Port where a client agent serves the configuration of Envoy.
+pub const PORT_GRPC: u16 = 8502;
 /// Port for RPC between agents.
 pub const PORT_RPC: u16 = 8300;
 /// Port for gossip between agents of a datacenter.
@@ -57,6 +60,11 @@ impl Names {
     /// Returns the name of the client agents' DaemonSet, ConfigMap and ServiceAccount.
     pub fn client(&self) -> String {
         format!("{}-client", self.cluster)
+    }
+
+    /// Returns the name of the node proxies' DaemonSet and ServiceAccount.
+    pub fn mesh(&self) -> String {
+        format!("{}-mesh", self.cluster)
     }
 
     /// Returns the name of the Service for the servers' HTTP API.
@@ -104,6 +112,12 @@ impl Names {
         format!("{}-agent-acl-token", self.cluster)
     }
 
+    /// Returns the identity of the node proxies for logins.
+    pub fn mesh_account(&self) -> ProxyAccount {
+        let audience = format!("concord/{}/{}", self.namespace, self.cluster);
+        ProxyAccount { namespace: self.namespace.clone(), name: self.mesh(), audience }
+    }
+
     /// Returns the name of the Secret with the management token, if ACLs are enabled.
     pub fn management_token(&self) -> String {
         format!("{}-bootstrap-acl-token", self.cluster)
@@ -141,6 +155,11 @@ impl Names {
     /// Returns the label selector for the pods of the client agents.
     pub fn client_query(&self) -> String {
         format!("{},app.kubernetes.io/component=client", self.query())
+    }
+
+    /// Returns the label selector for the pods of the node proxies.
+    pub fn mesh_query(&self) -> String {
+        format!("{},app.kubernetes.io/component=mesh", self.query())
     }
 
     /// Returns the cluster's name in the node metadata of its client agents.

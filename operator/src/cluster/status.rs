@@ -76,6 +76,8 @@ pub fn status(
             agent: spec.client.enabled.then(|| address(names.agent_service())),
             dns: observed.dns_address.clone().filter(|_| spec.dns.service.enabled),
         },
+        // Another controller writes it.
+        mesh: old.mesh,
         core_dns_snippet: manual.then(|| names.snippet()),
         operation: memory.operation.clone(),
         last_request: plan.finished.clone().or(old.last_request),
@@ -293,6 +295,10 @@ impl Scene<'_> {
                 "ClientsNotReady",
                 format!("{}/{} client agents ready{why}", clients.ready, clients.desired),
             );
+        }
+        let mesh = &observed.mesh;
+        if spec.mesh.enabled && !(mesh.exists && mesh.current && mesh.desired > 0 && mesh.ready == mesh.desired) {
+            return (false, "MeshNotReady", format!("{}/{} node proxies ready{why}", mesh.ready, mesh.desired));
         }
         if spec.dns.service.enabled && observed.dns_address.is_none() {
             return (false, "NoDNSAddress", "the DNS Service has no address yet".to_owned());

@@ -1,6 +1,8 @@
 //! `ConsulIntention`: an intention, which allows or denies connections between services.
 
+use model::Json;
 use operator_api::ConsulIntention;
+use operator_api::intention::Permission;
 use serde_json::json;
 
 use super::desired::{DesiredObject, common_parts};
@@ -13,11 +15,15 @@ impl DesiredObject for ConsulIntention {
     fn wanted(&self, _: &Input) -> Result<Wanted, String> {
         let spec = &self.spec;
         let place = Place::Intention { source: spec.source.clone(), destination: spec.destination.clone() };
+        let permissions: Vec<Json> = spec.permissions.iter().map(Permission::document).collect();
+        let permissions = (!permissions.is_empty()).then_some(permissions);
         let body = json!({
             "SourceName": spec.source,
             "DestinationName": spec.destination,
             "SourceType": "consul",
             "Action": spec.action,
+            "Permissions": permissions,
+            "DryRun": spec.dry_run,
             "Description": spec.description,
         });
         Ok(Wanted::document(place, body))

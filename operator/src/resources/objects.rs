@@ -109,7 +109,7 @@ impl Wanted {
 fn contains(live: &Json, wanted: &Json) -> bool {
     match (live, wanted) {
         (Json::Object(live), Json::Object(wanted)) => wanted.iter().all(|(key, value)| {
-            let is_empty = value.is_null() || value == "" || value == &json!([]) || value == &json!({});
+            let is_empty = [json!(null), json!(""), json!([]), json!({}), json!(false)].contains(value);
             live.get(key).map_or(is_empty, |live| contains(live, value) || is_empty && live.is_null())
         }),
         (Json::Array(live), Json::Array(wanted)) => {

@@ -19,28 +19,13 @@ const AGENT_POLICY: (&str, &str) =
 const READ_POLICY: (&str, &str) =
     ("concord-catalog-read", "node_prefix \"\" { policy = \"read\" }\nservice_prefix \"\" { policy = \"read\" }\n");
 
-/// Ensures the agents' token, and the policies of the anonymous token according to the spec.
+/// Ensures the token of the agents, and the policies of the anonymous token according to the spec.
 ///
 /// # Errors
 /// Returns the servers' error, for example that there is no leader.
 pub async fn keep(client: &Client, agent: &Token, anonymous: Anonymous) -> Result<(), Error> {
-    policy(client, AGENT_POLICY).await?;
     policy(client, READ_POLICY).await?;
-    let token = json!({
-        "AccessorID": AGENT_TOKEN,
-        "SecretID": agent.secret(),
-        "Description": "Agents of this cluster",
-        "Policies": [{"Name": AGENT_POLICY.0}],
-    });
-    match read(client, &["token", AGENT_TOKEN]).await? {
-        None => client.acl_put(&["token"], &token, "").await.map(drop)?,
-        Some(old) if old["SecretID"] != token["SecretID"] => {
-            // The Secret was recreated, so the token is replaced.
-            client.acl_delete(&["token", AGENT_TOKEN], "").await?;
-            client.acl_put(&["token"], &token, "").await.map(drop)?;
-        }
-        Some(_) => {}
-    }
+    token(client, (AGENT_TOKEN, agent), "Agents of this cluster", AGENT_POLICY).await?;
     let Some(mut token) = read(client, &["token", ANONYMOUS_TOKEN]).await? else { return Ok(()) };
     let policies: Vec<Json> = token["Policies"].as_array().cloned().unwrap_or_default();
     let (ours, mut others): (Vec<Json>, Vec<Json>) =
@@ -54,6 +39,31 @@ pub async fn keep(client: &Client, agent: &Token, anonymous: Anonymous) -> Resul
         client.acl_put(&["token", ANONYMOUS_TOKEN], &token, "").await?;
     }
     Ok(())
+}
+
+/// Ensures a token with a policy.
+async fn token(
+    client: &Client,
+    (accessor, secret): (&str, &Token),
+    description: &str,
+    rules: (&str, &str),
+) -> Result<(), Error> {
+    policy(client, rules).await?;
+    let token = json!({
+        "AccessorID": accessor,
+        "SecretID": secret.secret(),
+        "Description": description,
+        "Policies": [{"Name": rules.0}],
+    });
+    match read(client, &["token", accessor]).await? {
+        None => client.acl_put(&["token"], &token, "").await.map(drop),
+        Some(old) if old["SecretID"] != token["SecretID"] => {
+            // The Secret was recreated, so the token is replaced.
+            client.acl_delete(&["token", accessor], "").await?;
+            client.acl_put(&["token"], &token, "").await.map(drop)
+        }
+        Some(_) => Ok(()),
+    }
 }
 
 /// Returns an error if the tokens of the primary datacenter are not replicated to this one yet.
@@ -89,7 +99,10 @@ async fn policy(client: &Client, (name, rules): (&str, &str)) -> Result<(), Erro
 }
 
 /// Reads an ACL object; `None` if it does not exist.
-async fn read(client: &Client, below: &[&str]) -> Result<Option<Json>, Error> {
+///
+/// # Errors
+/// Returns the servers' error.
+pub async fn read(client: &Client, below: &[&str]) -> Result<Option<Json>, Error> {
     match client.acl_read(below, &[], &QueryOptions::default()).await {
         Ok(answer) => Ok(Some(answer).filter(|answer| !answer.is_null())),
         Err(Error::Status { status, body }) if status == 404 || body.contains("not found") => Ok(None),

@@ -428,7 +428,8 @@ fn refused(name: &str, source: kube::Error) -> SecretError {
     SecretError::Kube { name: name.to_owned(), source }
 }
 
-fn texts(secret: &Secret) -> Data {
+/// Returns the data of a Secret as text.
+pub(crate) fn texts(secret: &Secret) -> Data {
     let text = |(key, value): (&String, &ByteString)| (key.clone(), String::from_utf8_lossy(&value.0).into_owned());
     secret.data.iter().flatten().map(text).collect()
 }

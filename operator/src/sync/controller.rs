@@ -14,12 +14,13 @@ use kube::runtime::controller::{Action as Requeue, Config};
 use kube::runtime::events::EventType;
 use kube::runtime::{Controller, watcher};
 use kube::{Resource as _, ResourceExt};
+use kubernetes_catalog::services::wanted;
+use kubernetes_catalog::{Instances, Step, deregistration, plan, present, registration};
 use model::CheckServiceNode;
 use operator_api::catalog_sync::{ConsulCatalogSync, SyncStatus};
 use serde_json::Value;
 use thiserror::Error;
 
-use super::to_consul::{Instances, Step, deregistration, plan, present, registration, wanted};
 use super::to_kubernetes::{Made, SERVERS, SYNC, chosen, objects};
 use super::watches::Watches;
 use crate::applied::Applied;
@@ -141,18 +142,44 @@ async fn identity(shell: &ResourceContext, sync: &ConsulCatalogSync) -> kube::Re
 /// Registers and deregisters the sync's instances on the node. Returns the IDs of wanted instances that others have
 /// already registered.
 async fn register(consul: &Client, node: &str, owner: &str, wanted: &Instances) -> Result<Vec<String>, client::Error> {
+    let registered = read_instances(consul, node, owner).await?;
+    change_instances(consul, node, wanted, &registered).await?;
+    Ok(wanted.keys().filter(|id| registered.1.contains(*id)).cloned().collect())
+}
+
+/// Returns the instances of an owner on the node, and the IDs of other instances there.
+///
+/// # Errors
+/// Returns the servers' error.
+pub async fn read_instances(
+    consul: &Client,
+    node: &str,
+    owner: &str,
+) -> Result<(Instances, BTreeSet<String>), client::Error> {
     let options = QueryOptions { consistent: true, ..QueryOptions::default() };
     let found = consul.node(node, &options).await?.rows;
     let checks = if found.is_some() { consul.health_node(node, &options).await?.rows } else { Vec::new() };
     let services: Vec<_> = found.iter().flat_map(|it| it.services.values()).map(|service| &**service).collect();
-    let (ours, others) = present(&services, &checks, owner);
-    for step in plan(wanted, &ours, &others) {
+    Ok(present(&services, &checks, owner))
+}
+
+/// Registers and deregisters instances on the node, so that it has the wanted ones.
+///
+/// # Errors
+/// Returns the servers' error.
+pub async fn change_instances(
+    consul: &Client,
+    node: &str,
+    wanted: &Instances,
+    (ours, others): &(Instances, BTreeSet<String>),
+) -> Result<(), client::Error> {
+    for step in plan(wanted, ours, others) {
         match step {
             Step::Register(id, instance) => consul.catalog_register(&registration(node, &id, &instance)).await?,
             Step::Deregister(id) => consul.catalog_deregister(&deregistration(node, &id)).await?,
         };
     }
-    Ok(wanted.keys().filter(|id| others.contains(*id)).cloned().collect())
+    Ok(())
 }
 
 /// Returns the Kubernetes objects for all services. Any failed request aborts the reconciliation, so that nothing is

@@ -4,8 +4,7 @@
 //! that may be incomplete, and objects of other owners are never changed.
 
 mod controller;
-pub mod to_consul;
 pub mod to_kubernetes;
-mod watches;
+pub(crate) mod watches;
 
-pub use controller::run;
+pub use controller::{change_instances, read_instances, run};

@@ -10,10 +10,10 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::runtime::reflector::{self, Store};
 use kube::runtime::{WatchStreamExt as _, watcher};
+use kubernetes_catalog::services::FullList;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::to_consul::FullList;
 use crate::resources::ResourceContext;
 
 /// Duration of blocking queries to Consul.
@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const LISTS_MAX: Duration = Duration::from_secs(60);
 
 /// A task that is aborted when this value is dropped.
-struct Task(JoinHandle<()>);
+pub(crate) struct Task(pub(crate) JoinHandle<()>);
 
 impl Drop for Task {
     fn drop(&mut self) {
@@ -40,7 +40,7 @@ struct Lists {
 }
 
 /// Watches of Kubernetes and Consul. They start when a sync needs them.
-pub(super) struct Watches {
+pub(crate) struct Watches {
     shell: Arc<ResourceContext>,
     wake: mpsc::Sender<()>,
     lists: Mutex<Option<Arc<Lists>>>,
@@ -49,14 +49,19 @@ pub(super) struct Watches {
 
 impl Watches {
     /// Creates inactive watches. The receiver is notified after each change.
-    pub(super) fn new(shell: Arc<ResourceContext>) -> (Self, mpsc::Receiver<()>) {
+    pub(crate) fn new(shell: Arc<ResourceContext>) -> (Self, mpsc::Receiver<()>) {
         // One pending notification is enough, because it triggers a complete comparison.
         let (wake, woken) = mpsc::channel(1);
         (Self { shell, wake, lists: Mutex::default(), catalogs: Mutex::default() }, woken)
     }
 
+    /// Returns the sender of notifications, for further watches.
+    pub(crate) fn waker(&self) -> mpsc::Sender<()> {
+        self.wake.clone()
+    }
+
     /// Returns all Services and EndpointSlices; `None` while the initial lists are incomplete.
-    pub(super) async fn full_list(&self) -> Option<FullList> {
+    pub(crate) async fn full_list(&self) -> Option<FullList> {
         let lists = Arc::clone(
             self.lists
                 .lock()
@@ -72,7 +77,7 @@ impl Watches {
     }
 
     /// Watches the Consul cluster of the sync with this UID. Restarts the watch if the client has changed.
-    pub(super) fn watch_consul(&self, uid: &str, consul: &Client) {
+    pub(crate) fn watch_consul(&self, uid: &str, consul: &Client) {
         let mut catalogs = self.catalogs.lock().unwrap_or_else(PoisonError::into_inner);
         let is_same = catalogs
             .get(uid)
@@ -84,7 +89,7 @@ impl Watches {
     }
 
     /// Stops the watch of a deleted sync.
-    pub(super) fn forget(&self, uid: &str) {
+    pub(crate) fn forget(&self, uid: &str) {
         self.catalogs.lock().unwrap_or_else(PoisonError::into_inner).remove(uid);
     }
 }

@@ -231,6 +231,10 @@ spec:
     port: 8500
     targetPort: 8500
     protocol: TCP
+  - name: grpc
+    port: 8502
+    targetPort: 8502
+    protocol: TCP
   - name: dns
     port: 8600
     targetPort: 8600
@@ -288,7 +292,8 @@ data:
         "http": 8500,
         "dns": 8600,
         "server": 8300,
-        "serf_lan": 8301
+        "serf_lan": 8301,
+        "grpc": 8502
       },
       "retry_join": [
         "consul-server.prod.svc"
@@ -582,7 +587,7 @@ spec:
         app.kubernetes.io/component: client
         app.kubernetes.io/managed-by: concord-operator
       annotations:
-        concord.dev/config-hash: 4d36276dd602d6f7
+        concord.dev/config-hash: 2b93efd4f34bf4f8
     spec:
       serviceAccountName: consul-client
       automountServiceAccountToken: false
@@ -755,3 +760,5 @@ data:
         cache 1
         forward . 10.96.0.53
     }
+# must not exist: v1 ServiceAccount consul-mesh
+# must not exist: apps/v1 DaemonSet consul-mesh

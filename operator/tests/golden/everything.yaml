@@ -279,6 +279,10 @@ spec:
     port: 8501
     targetPort: 8501
     protocol: TCP
+  - name: grpc
+    port: 8502
+    targetPort: 8502
+    protocol: TCP
   - name: dns
     port: 8600
     targetPort: 8600
@@ -343,7 +347,8 @@ data:
         "dns": 8600,
         "server": 8300,
         "serf_lan": 8301,
-        "https": 8501
+        "https": 8501,
+        "grpc": 8502
       },
       "retry_join": [
         "consul-server.prod.svc",
@@ -755,7 +760,7 @@ spec:
         app.kubernetes.io/managed-by: concord-operator
         team: a
       annotations:
-        concord.dev/config-hash: c9102a65a0b06546
+        concord.dev/config-hash: acd3a311742a520f
         example.test/owner: b
     spec:
       serviceAccountName: consul-client
@@ -912,6 +917,204 @@ spec:
         agents: yes
       tolerations:
       - operator: Exists
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: consul-mesh
+  labels:
+    app.kubernetes.io/name: concord
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/component: mesh
+    app.kubernetes.io/managed-by: concord-operator
+    team: a
+  annotations:
+    example.test/owner: b
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
+automountServiceAccountToken: false
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: consul-mesh
+  labels:
+    app.kubernetes.io/name: concord
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/component: mesh
+    app.kubernetes.io/managed-by: concord-operator
+    team: a
+  annotations:
+    example.test/owner: b
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: concord
+      app.kubernetes.io/instance: consul
+      app.kubernetes.io/component: mesh
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      maxSurge: 1
+      maxUnavailable: 0
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: concord
+        app.kubernetes.io/instance: consul
+        app.kubernetes.io/component: mesh
+        app.kubernetes.io/managed-by: concord-operator
+        team: a
+      annotations:
+        example.test/owner: b
+    spec:
+      serviceAccountName: consul-mesh
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      hostPID: true
+      terminationGracePeriodSeconds: 40
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      initContainers:
+      - name: helper
+        image: registry.test/concord:1.2.3
+        imagePullPolicy: Always
+        args:
+        - connect
+        - node-proxy
+        - -helper
+        - -node-address=$(NODE_ADDRESS)
+        - -refuse-plaintext
+        - -cluster=prod/consul
+        - -cni-bin-dir=/host/cni/bin
+        - -cni-net-dir=/host/cni/net.d
+        terminationMessagePolicy: FallbackToLogsOnError
+        securityContext:
+          runAsNonRoot: false
+          runAsUser: 0
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop:
+            - ALL
+            add:
+            - NET_ADMIN
+            - SYS_ADMIN
+            - SYS_PTRACE
+        volumeMounts:
+        - name: sockets
+          mountPath: /run/concord
+        - name: cni-bin
+          mountPath: /host/cni/bin
+        - name: cni-net
+          mountPath: /host/cni/net.d
+        - name: cni-socket
+          mountPath: /run/concord-mesh
+        resources:
+          requests:
+            cpu: 10m
+            memory: 16Mi
+        env:
+        - name: NODE_ADDRESS
+          valueFrom:
+            fieldRef:
+              fieldPath: status.hostIP
+        restartPolicy: Always
+      containers:
+      - name: proxy
+        image: registry.test/concord:1.2.3
+        imagePullPolicy: Always
+        args:
+        - connect
+        - node-proxy
+        - -node=$(NODE_NAME)
+        - -metrics-addr=0.0.0.0:9102
+        - -login-method=concord-mesh
+        - -bearer-token-file=/var/run/secrets/kubernetes.io/serviceaccount/consul
+        terminationMessagePolicy: FallbackToLogsOnError
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop:
+            - ALL
+        volumeMounts:
+        - name: sockets
+          mountPath: /run/concord
+        - name: credentials
+          mountPath: /var/run/secrets/kubernetes.io/serviceaccount
+          readOnly: true
+        resources:
+          requests:
+            cpu: 10m
+            memory: 16Mi
+        env:
+        - name: NODE_NAME
+          valueFrom:
+            fieldRef:
+              fieldPath: spec.nodeName
+        - name: CONSUL_HTTP_ADDR
+          value: http://consul-agent.prod.svc:8500
+        ports:
+        - name: metrics
+          containerPort: 9102
+          protocol: TCP
+        readinessProbe:
+          httpGet:
+            path: /metrics
+            port: metrics
+          periodSeconds: 2
+      volumes:
+      - name: sockets
+        emptyDir:
+          medium: Memory
+      - name: credentials
+        projected:
+          sources:
+          - serviceAccountToken:
+              path: token
+          - configMap:
+              name: kube-root-ca.crt
+              items:
+              - key: ca.crt
+                path: ca.crt
+          - serviceAccountToken:
+              audience: concord/prod/consul
+              expirationSeconds: 600
+              path: consul
+      - name: cni-bin
+        hostPath:
+          path: /opt/cni/bin
+          type: DirectoryOrCreate
+      - name: cni-net
+        hostPath:
+          path: /etc/cni/net.d
+          type: DirectoryOrCreate
+      - name: cni-socket
+        hostPath:
+          path: /run/concord-mesh
+          type: DirectoryOrCreate
+      nodeSelector:
+        agents: yes
+      tolerations:
+      - operator: Exists
+      imagePullSecrets:
+      - name: login
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor

@@ -171,3 +171,32 @@ fn leadership_and_peers_are_changed_by_hand() {
     assert!(text.contains("was not found in the Raft configuration"), "{text}");
     writes(&cluster);
 }
+
+#[test]
+fn a_new_leader_does_not_add_a_removed_server_again() {
+    let mut cluster = Cluster::start(&Program::ours(), 3, &["-hcl=autopilot { cleanup_dead_servers = false }"]);
+    let (leader, next) = (cluster.leader(), cluster.follower());
+    let gone = (0..3).find(|number| ![leader, next].contains(number)).expect("a third server");
+    let configuration = cluster.servers[leader].get_json("/v1/operator/raft/configuration");
+    let servers = configuration["Servers"].as_array().expect("servers");
+    let id = |number: usize| {
+        let server = servers.iter().find(|server| server["Node"] == name(number)).expect("a known server");
+        server["ID"].as_str().expect("an ID").to_owned()
+    };
+    cluster.servers[gone].kill();
+    // Gossip still considers the server alive, so the next leader would add it if the removal were not stored.
+    let removed = cluster.servers[leader].request("DELETE", &format!("/v1/operator/raft/peer?id={}", id(gone)), b"");
+    assert_eq!(removed.expect("a response").status, 200);
+    let said = cluster.servers[leader].output_of(&["operator", "raft", "transfer-leader", "-id", &id(next)]);
+    assert!(said.contains("Success"), "{said}");
+    let left = rows(&[(leader, true), (next, true)]);
+    eventually("gossip to report the failure", PATIENCE, || {
+        assert_eq!(cluster.configuration(next), left);
+        let members = cluster.servers[next].get_json("/v1/agent/members");
+        let members = members.as_array().cloned().unwrap_or_default();
+        let status = members.into_iter().find(|member| member["Name"] == name(gone)).map(|it| it["Status"].clone());
+        // Serf's number of failed members.
+        if status == Some(4.into()) { Ok(()) } else { Err(format!("{status:?}")) }
+    });
+    assert_eq!(cluster.configuration(next), left);
+}

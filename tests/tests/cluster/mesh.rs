@@ -361,3 +361,29 @@ fn a_proxy_refuses_certificates_of_another_mesh() {
     eventually("a caller of this mesh is served", PATIENCE, || call(&own).map_err(|error| error.to_string()));
     call(&leaf(&there, "web")).expect_err("a caller of another mesh is refused");
 }
+
+/// Checks that the permissions of the one who asks do not decide about others.
+#[test]
+fn without_an_intention_the_default_policy_decides() {
+    let management = "5d9c3d3e-0e0f-4a6c-9d6a-6a1f2b3c4d5e";
+    let acl = format!("-hcl=acl {{ enabled = true default_policy = \"deny\" tokens {{ master = {management:?} }} }}");
+    for program in std::iter::once(Program::ours()).chain(Program::oracle()) {
+        let agent = Agent::server(&program, &[MESH, &acl, "-hcl=primary_datacenter = \"dc1\""]);
+        let ask = |method: &str, path: &str, token: &str, body: &Value| {
+            let (headers, body) = ([("X-Consul-Token", token)], body.to_string());
+            tests::http::request(agent.address().port(8500), method, path, &headers, body.as_bytes())
+        };
+        let policy = json!({"Name": "all-services", "Rules": "service_prefix \"\" { policy = \"write\" }"});
+        eventually("the policy", PATIENCE, || match ask("PUT", "/v1/acl/policy", management, &policy)? {
+            answer if answer.status == 200 => Ok(()),
+            answer => Err(answer.text()),
+        });
+        let token = json!({"Policies": [{"Name": "all-services"}]});
+        let token = ask("PUT", "/v1/acl/token", management, &token).expect("an answer").json();
+        for token in [management, text(&token, "SecretID")] {
+            let path = "/v1/connect/intentions/check?source=web&destination=db";
+            let answer = ask("GET", path, token, &Value::Null).expect("an answer");
+            assert_eq!(answer.json(), json!({"Allowed": false}), "{program:?}");
+        }
+    }
+}

@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
+use serde_json::json;
 use tests::proxies::{RunningProxy, connect, echo_at, register, talk};
 use tests::{Agent, Program, eventually};
 
@@ -125,4 +126,48 @@ fn idle_silent_and_slow_clients_do_not_affect_others() {
     slow.read_to_end(&mut received).expect("the connection is open");
     assert_eq!(received.len(), sent);
     until_closed(&silent[0]);
+}
+
+#[test]
+fn a_proxy_reports_its_connections() {
+    let agent = Agent::server(&Program::ours(), &["-node=n1"]);
+    let address = agent.address();
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let log = folder.path().join("access.log");
+    let logs = json!({"Enabled": true, "Type": "file", "Path": log});
+    let defaults = json!({"Kind": "proxy-defaults", "Name": "global", "AccessLogs": logs});
+    agent.put("/v1/config", &defaults.to_string());
+    echo_at(address.port(5000));
+    register(&agent, "db", 5000, 21000, &[]);
+    let metrics = address.port(9102).to_string();
+    let config = json!({"bind_address": address.to_string(), "envoy_prometheus_bind_addr": metrics});
+    let upstream = json!({"DestinationName": "db", "LocalBindAddress": address.to_string(), "LocalBindPort": 9001});
+    let sidecar = json!({"Port": 21001, "Proxy": {"Config": config, "Upstreams": [upstream]}});
+    let web = json!({"Name": "web", "Port": 81, "Connect": {"SidecarService": sidecar}});
+    agent.put("/v1/agent/service/register", &web.to_string());
+    let start = |id: &&str| RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for", id, "-log-level=err"]);
+    let _proxies: Vec<RunningProxy> = ["db", "web"].iter().map(start).collect();
+    let stream = eventually("web reaches db", PATIENCE, || connect(address.port(9001)));
+    talk(&stream, "hello").expect("the connection is open");
+
+    let answer = tests::http::request(address.port(9102), "GET", "/metrics", &[], b"").expect("metrics").text();
+    let has = |name: &str, part: &str, wanted: fn(f64) -> bool| {
+        let line = answer.lines().find(|line| line.starts_with(name) && line.contains(part));
+        let value = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
+        assert!(value.is_some_and(wanted), "{name} {part} in\n{answer}");
+    };
+    has("envoy_tcp_downstream_cx_active{", "consul_upstream_service=\"db\"", |count| count >= 1.0);
+    has("envoy_tcp_downstream_cx_rx_bytes_total{", "consul_upstream_service=\"db\"", |bytes| bytes >= 5.0);
+    has("envoy_cluster_upstream_cx_total{", "envoy_cluster_name=\"db\"", |count| count >= 1.0);
+
+    set_intention(&agent, "deny");
+    until_closed(&stream);
+    eventually("both proxies to log the connection", PATIENCE, || {
+        let text = std::fs::read_to_string(&log).map_err(|error| error.to_string())?;
+        let lines = text.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).expect("a line of JSON"));
+        let of = |cluster: &str| {
+            lines.clone().any(|line| line["upstream_cluster"] == cluster && line["bytes_received"] != 0)
+        };
+        if of("db") && of("local_app") { Ok(()) } else { Err(text.clone()) }
+    });
 }

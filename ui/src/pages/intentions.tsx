@@ -12,6 +12,7 @@ import { Remove } from "../parts/remove";
 import { Chip } from "../parts/status";
 import { Tabs } from "../parts/tabs";
 import { Act, Await, Page, Select, TextField } from "../parts/tools";
+import { Proxies } from "./proxies";
 
 interface Intention extends Rule {
   Description?: string;
@@ -44,6 +45,7 @@ export function Intentions({ place }: { place: Place }) {
         tabs={[
           { name: "rules", title: "Rules", show: () => <Rules place={place} /> },
           { name: "check", title: "Check a connection", show: () => <Check place={place} /> },
+          { name: "proxies", title: "Proxies", show: () => <Proxies place={place} /> },
         ]}
       />
     </Page>

@@ -1,6 +1,6 @@
 // A key: view and editor. Writes check the index that was read.
 
-import { useEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import { ApiError } from "../core/api";
 import { asHex, asText, download, fromBase64, fromText, size } from "../core/bytes";
 import { guess, LARGEST, type Language } from "../core/highlight";
@@ -150,9 +150,10 @@ function View({ place, entry }: { place: Place; entry: Entry }) {
   );
 }
 
-/** Asks for confirmation before unsaved changes are lost. */
+/** Asks for confirmation before unsaved changes are lost, from the first changed letter on. */
 export function useGuard(changed: boolean): void {
-  useEffect(() => {
+  // An ordinary effect runs only after the next frame: who leaves before it would lose the changes.
+  useLayoutEffect(() => {
     guardLeaving(changed ? () => confirm("Leave without saving your changes?") : undefined);
     const warn = (event: BeforeUnloadEvent) => changed && event.preventDefault();
     addEventListener("beforeunload", warn);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use crate::progress::step;
+use crate::progress::long_step;
 use crate::shell::{command, run};
 use crate::tools;
 
@@ -17,73 +17,66 @@ struct Group {
     folder: &'static str,
     /// Name of the cache directory; it contains the version in `go.mod`.
     version: &'static str,
-    flags: &'static [&'static str],
-    /// Name and package of each program.
-    programs: &'static [(&'static str, &'static str)],
+    /// Linker flags besides those that omit debug information.
+    linker_flags: &'static str,
+    /// Each program with its package and the time to build it.
+    programs: &'static [(&'static str, &'static str, Minutes)],
 }
+
+/// Approximate time to build a program on two cores with empty caches.
+type Minutes = u32;
 
 const GROUPS: &[Group] = &[
     Group {
         folder: "kubernetes",
         version: "kubernetes-v1.34.4",
-        flags: &[
-            "-trimpath",
-            "-ldflags=-s -w -X k8s.io/component-base/version.gitVersion=v1.34.4 \
-             -X k8s.io/component-base/version.gitMajor=1 -X k8s.io/component-base/version.gitMinor=34",
-        ],
+        linker_flags: "-X k8s.io/component-base/version.gitVersion=v1.34.4 \
+                       -X k8s.io/component-base/version.gitMajor=1 -X k8s.io/component-base/version.gitMinor=34",
         programs: &[
-            ("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver"),
-            ("kube-controller-manager", "k8s.io/kubernetes/cmd/kube-controller-manager"),
-            ("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler"),
-            ("kubelet", "k8s.io/kubernetes/cmd/kubelet"),
-            ("kube-proxy", "k8s.io/kubernetes/cmd/kube-proxy"),
-            ("kubectl", "k8s.io/kubernetes/cmd/kubectl"),
+            ("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver", 6),
+            ("kube-controller-manager", "k8s.io/kubernetes/cmd/kube-controller-manager", 2),
+            ("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler", 1),
+            ("kubelet", "k8s.io/kubernetes/cmd/kubelet", 1),
+            ("kube-proxy", "k8s.io/kubernetes/cmd/kube-proxy", 1),
+            ("kubectl", "k8s.io/kubernetes/cmd/kubectl", 1),
         ],
     },
     Group {
         folder: "etcd",
         version: "etcd-v3.7.3",
-        flags: &["-ldflags=-s -w"],
-        programs: &[("etcd", "go.etcd.io/etcd/server/v3")],
+        linker_flags: "",
+        programs: &[("etcd", "go.etcd.io/etcd/server/v3", 2)],
     },
-    Group {
-        folder: "tools",
-        version: "helm-v3.22.0-coredns-v1.15.0",
-        flags: &["-ldflags=-s -w"],
-        programs: &[("helm", "helm.sh/helm/v3/cmd/helm"), ("coredns", "github.com/coredns/coredns")],
-    },
-    Group {
-        folder: "local-path",
-        version: "local-path-provisioner-v0.0.30",
-        flags: &["-ldflags=-s -w"],
-        programs: &[("local-path-provisioner", "github.com/rancher/local-path-provisioner")],
-    },
+    Group { folder: "coredns", version: "coredns-v1.15.0", linker_flags: "", programs: &[("coredns", ".", 2)] },
+    Group { folder: "helm", version: "helm-v3.22.0", linker_flags: "", programs: &[("helm", HELM, 3)] },
 ];
 
-/// Returns the path of a component in the cache.
+/// Package of Helm, which only the tests use.
+const HELM: &str = "helm.sh/helm/v3/cmd/helm";
+
+/// Returns the group and the build time of a component.
 ///
 /// # Panics
 /// Panics when the table above does not contain the name, which is a bug in this crate.
-pub fn program(cache: &Path, name: &str) -> PathBuf {
-    let group = GROUPS
+fn find(name: &str) -> (&'static Group, &'static str, Minutes) {
+    GROUPS
         .iter()
-        .find(|group| group.programs.iter().any(|(program, _)| *program == name))
-        .unwrap_or_else(|| panic!("{name} is not a component"));
-    cache.join("bin").join(group.version).join(name)
+        .find_map(|group| {
+            let (_, package, minutes) = group.programs.iter().find(|(program, ..)| *program == name)?;
+            Some((group, *package, *minutes))
+        })
+        .unwrap_or_else(|| panic!("{name} is not a component"))
 }
 
-/// Builds the components that are not cached.
+/// Returns the path of a component in the cache.
+pub fn program(cache: &Path, name: &str) -> PathBuf {
+    cache.join("bin").join(find(name).0.version).join(name)
+}
+
+/// Builds the components of a cluster that are not cached.
 pub fn build_all(cache: &Path) -> Result<()> {
-    for group in GROUPS {
-        for (name, package) in group.programs {
-            let target = program(cache, name);
-            if target.exists() {
-                continue;
-            }
-            step(&format!("build {name} ({})", group.version), || build(group, package, &target))?;
-        }
-    }
-    Ok(())
+    let programs = GROUPS.iter().flat_map(|group| group.programs).filter(|(_, package, _)| *package != HELM);
+    programs.into_iter().try_for_each(|(name, ..)| ensure(cache, name).map(drop))
 }
 
 /// Builds a component if it is not cached, and returns its path.
@@ -92,12 +85,9 @@ pub fn build_all(cache: &Path) -> Result<()> {
 /// Fails when the component cannot be built.
 pub fn ensure(cache: &Path, name: &str) -> Result<PathBuf> {
     let target = program(cache, name);
-    let found = GROUPS.iter().find_map(|group| {
-        let (_, package) = group.programs.iter().find(|(program, _)| *program == name)?;
-        Some((group, package))
-    });
-    if let (false, Some((group, package))) = (target.exists(), found) {
-        step(&format!("build {name} ({})", group.version), || build(group, package, &target))?;
+    let (group, package, minutes) = find(name);
+    if !target.exists() {
+        long_step(&format!("build {name} ({})", group.version), minutes, || build(group, package, &target))?;
     }
     Ok(target)
 }
@@ -110,8 +100,9 @@ fn build(group: &Group, package: &str, target: &Path) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     // Built under a temporary name, so that an interrupted build is not mistaken for a complete one.
     let partial = target.with_extension("partial");
-    let mut go = command("go", ["build"]);
-    go.args(group.flags).arg("-o").arg(&partial).arg(package);
+    // All groups use the same compiler flags, so that Go compiles its standard library once.
+    let mut go = command("go", ["build", "-trimpath"]);
+    go.arg(format!("-ldflags=-s -w {}", group.linker_flags)).arg("-o").arg(&partial).arg(package);
     go.current_dir(tools::root().join("tests/kubernetes/tools").join(group.folder));
     run(go.env("CGO_ENABLED", "0"))?;
     std::fs::rename(&partial, target)?;

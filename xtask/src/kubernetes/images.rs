@@ -13,8 +13,6 @@ use crate::shell::{command, run};
 pub const PAUSE: &str = "concord-test/pause:1";
 /// Image of cluster DNS.
 pub const COREDNS: &str = "concord-test/coredns:1";
-/// Image of the storage provisioner, which creates volumes as directories on a node.
-pub const LOCAL_PATH: &str = "concord-test/local-path:1";
 /// Image with a shell, for helper and test pods.
 pub const BUSYBOX: &str = "concord-test/busybox:1";
 
@@ -26,7 +24,7 @@ pub fn archive(cache: &Path, image: &str) -> PathBuf {
 
 /// Builds the archives that are not cached.
 pub fn build_all(cache: &Path) -> Result<()> {
-    for image in [PAUSE, BUSYBOX, COREDNS, LOCAL_PATH] {
+    for image in [PAUSE, BUSYBOX, COREDNS] {
         let target = archive(cache, image);
         if !target.exists() {
             step(&format!("image {image}"), || build(cache, image, &target))?;
@@ -39,7 +37,6 @@ fn build(cache: &Path, image: &str, target: &Path) -> Result<()> {
     let context = tempfile::tempdir()?;
     let dockerfile = match image {
         COREDNS => from_program(context.path(), &program(cache, "coredns"))?,
-        LOCAL_PATH => from_program(context.path(), &program(cache, "local-path-provisioner"))?,
         PAUSE => from_busybox(context.path(), r#"ENTRYPOINT ["/bin/busybox", "sleep", "2147483647"]"#)?,
         _ => from_busybox(context.path(), r#"CMD ["sh"]"#)?,
     };

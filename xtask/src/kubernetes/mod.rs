@@ -9,6 +9,7 @@ pub mod components;
 mod control_plane;
 pub mod images;
 pub mod layout;
+pub mod mounts;
 mod network;
 mod nodes;
 mod packages;
@@ -32,6 +33,8 @@ pub use self::network::enter;
 pub use self::stop::stop;
 
 const NODES_READY_MAX: Duration = Duration::from_secs(120);
+/// Lines of each kubelet's log in an error.
+const EXPLAINED_LINES: usize = 5;
 const POLL: Duration = Duration::from_millis(100);
 
 /// A running test cluster.
@@ -46,7 +49,7 @@ impl Cluster {
     pub fn up() -> Result<Self> {
         let cluster = Self { layout: Layout::new(Purpose::Use)? };
         if cluster.is_running() {
-            step("three-node Kubernetes already runs", || Ok(()))?;
+            step("three-node Kubernetes already runs", || addons::create_volumes(&cluster))?;
             return Ok(cluster);
         }
         cluster.start_new()
@@ -57,7 +60,7 @@ impl Cluster {
         if !is_root() {
             bail!("starting Kubernetes nodes requires root; set KUBECONFIG to use an existing cluster");
         }
-        tools::install_packages(packages::NEEDED)?;
+        install_packages()?;
         components::build_all(&self.layout.cache)?;
         images::build_all(&self.layout.cache)?;
         stop(&self.layout)?;
@@ -74,14 +77,17 @@ impl Cluster {
         // The nodes have no resolver, because nothing outside the cluster is reachable.
         std::fs::write(layout.run.join("resolv.conf"), "nameserver 127.0.0.1\n")?;
         self.write_scripts()?;
-        step("network namespaces", || network::create(layout))?;
+        step("network and mount namespaces", || {
+            network::create(layout)?;
+            mounts::create(layout)
+        })?;
         step("certificates", || pki::create(layout))?;
         step("containerd on 3 nodes, base images", || control_plane_and_containerd(self))?;
         step("kubelets, nodes ready", || {
             for node in layout.nodes() {
                 nodes::start_kubelet(self, &node)?;
             }
-            wait_until("the nodes", NODES_READY_MAX, || self.nodes_are_ready())
+            wait_until("the nodes", NODES_READY_MAX, || self.nodes_are_ready()).with_context(|| self.explain_nodes())
         })?;
         step("cluster DNS and storage class", || addons::install(self))
     }
@@ -99,19 +105,32 @@ impl Cluster {
         Ok(ready.count() == NODES)
     }
 
+    /// Returns what the nodes report, and the last lines of their kubelets' logs, which are removed with the cluster.
+    fn explain_nodes(&self) -> String {
+        let conditions = "jsonpath={range .items[*]}{.metadata.name}: {.status.conditions[-1].message}{'\\n'}{end}";
+        let mut text = run(self.kubectl().args(["get", "nodes", "-o", conditions])).unwrap_or_default();
+        for node in self.layout.nodes() {
+            let log = self.layout.log().join(format!("kubelet-{}.log", node.name()));
+            let log = std::fs::read_to_string(log).unwrap_or_default();
+            let last: Vec<&str> = log.lines().rev().take(EXPLAINED_LINES).collect();
+            text.extend(last.into_iter().rev().flat_map(|line| [line, "\n"]));
+        }
+        text
+    }
+
     /// Returns a kubectl command with administrator permissions, in the cluster's network.
     pub fn kubectl(&self) -> Command {
         command(self.layout.kubectl(), [] as [&str; 0])
     }
 
-    /// Returns a Helm command with administrator permissions, in the cluster's network.
-    pub fn helm(&self) -> Command {
-        command(self.layout.helm(), [] as [&str; 0])
-    }
-
     /// Imports an image archive on every node.
     pub fn load_image(&self, archive: &Path) -> Result<()> {
         for_each_node(self, |node| nodes::load(node, archive))
+    }
+
+    /// Gives an imported image another name on every node.
+    pub fn tag_image(&self, from: &str, to: &str) -> Result<()> {
+        for_each_node(self, |node| nodes::tag(node, from, to))
     }
 
     /// Returns the node with the control plane.
@@ -126,7 +145,8 @@ impl Cluster {
 
     /// Starts a program on a node and records its process ID for `down`.
     fn start_program(&self, node: &Node, name: &str, program: &Path, args: impl FnOnce(&mut Command)) -> Result<()> {
-        let mut command = enter(&node.namespace(), program);
+        let mut command = enter(&node.namespace(), "nsenter");
+        command.arg(format!("--mount={}", mounts::namespace(node).display())).arg("--").arg(program);
         args(&mut command);
         let log = self.layout.log();
         let pid = spawn_detached(&mut command, &log.join(format!("{name}.log")))?;
@@ -151,6 +171,11 @@ impl Cluster {
         }
         Ok(())
     }
+}
+
+/// Installs the Debian packages that the nodes need.
+pub fn install_packages() -> Result<()> {
+    tools::install_packages(packages::NEEDED)
 }
 
 fn is_root() -> bool {

@@ -6,19 +6,24 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use super::components::program;
-use super::images::{self, BUSYBOX, COREDNS, LOCAL_PATH, PAUSE};
+use super::images::{self, BUSYBOX, COREDNS, PAUSE};
 use super::layout::{Layout, Node, POD_RANGE, SERVICE_DNS};
-use super::{Cluster, wait_until};
+use super::{Cluster, mounts, wait_until};
 use crate::shell::{command, run};
 
 const CONTAINERD_READY_MAX: Duration = Duration::from_secs(30);
 const CGROUPS: &str = "/sys/fs/cgroup";
+/// Network plugins of the Debian package.
+const INSTALLED_PLUGINS: &str = "/usr/lib/cni";
 
 /// Starts containerd and imports the images that the cluster needs.
 pub fn start_containerd(cluster: &Cluster, node: &Node) -> Result<()> {
-    let cni = node.folder.join("cni");
-    std::fs::create_dir_all(&cni)?;
-    std::fs::write(cni.join("10-bridge.conflist"), cni_config(node))?;
+    let plugins = node.folder.join(mounts::PLUGINS.0);
+    for plugin in std::fs::read_dir(INSTALLED_PLUGINS)? {
+        let plugin = plugin?;
+        std::os::unix::fs::symlink(plugin.path(), plugins.join(plugin.file_name()))?;
+    }
+    std::fs::write(node.folder.join(mounts::PLUGIN_CONFIG.0).join("10-bridge.conflist"), cni_config(node))?;
     let config = node.folder.join("containerd.toml");
     std::fs::write(&config, containerd_config(node))?;
     make_cgroup(&node.namespace())?;
@@ -31,9 +36,8 @@ pub fn start_containerd(cluster: &Cluster, node: &Node) -> Result<()> {
     load(node, &images::archive(&cluster.layout.cache, PAUSE))?;
     load(node, &images::archive(&cluster.layout.cache, BUSYBOX))?;
     if node.number == 1 {
-        // The add-ons run only on node 1, so the other nodes do not need their images.
+        // Cluster DNS runs only on node 1, so the other nodes do not need its image.
         load(node, &images::archive(&cluster.layout.cache, COREDNS))?;
-        load(node, &images::archive(&cluster.layout.cache, LOCAL_PATH))?;
     }
     Ok(())
 }
@@ -43,6 +47,13 @@ pub fn load(node: &Node, archive: &Path) -> Result<()> {
     run(command("ctr", ["-a"]).arg(node.containerd()).args(["-n", "k8s.io", "image", "import"]).arg(archive))
         .with_context(|| format!("cannot load an image into {}", node.name()))?;
     Ok(())
+}
+
+/// Gives an imported image another name, which replaces an earlier image of that name.
+pub fn tag(node: &Node, from: &str, to: &str) -> Result<()> {
+    let names = [from, to].map(|name| format!("docker.io/library/{name}"));
+    run(command("ctr", ["-a"]).arg(node.containerd()).args(["-n", "k8s.io", "image", "tag", "--force"]).args(names))
+        .map(drop)
 }
 
 /// Starts kubelet and kube-proxy.
@@ -147,6 +158,7 @@ fn cni_config(node: &Node) -> String {
 
 fn containerd_config(node: &Node) -> String {
     let folder = node.folder.display();
+    let (plugins, plugin_config) = (mounts::PLUGINS.1, mounts::PLUGIN_CONFIG.1);
     format!(
         r#"version = 2
 root = "{folder}/containerd"
@@ -158,8 +170,8 @@ state = "{folder}/containerd-state"
   # Containers of machines without CAP_SYS_RESOURCE may not lower the score, and fail to start.
   restrict_oom_score_adj = true
   [plugins."io.containerd.grpc.v1.cri".cni]
-    bin_dir = "/usr/lib/cni"
-    conf_dir = "{folder}/cni"
+    bin_dir = "{plugins}"
+    conf_dir = "{plugin_config}"
   [plugins."io.containerd.grpc.v1.cri".containerd]
     snapshotter = "overlayfs"
     default_runtime_name = "runc"

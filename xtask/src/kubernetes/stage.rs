@@ -2,17 +2,19 @@
 //! compare`.
 
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
 use super::layout::{Layout, Purpose};
-use super::{Cluster, images, stop};
-use crate::image;
+use super::{Cluster, component, images, stop};
 use crate::stage::{self, Log};
 use crate::tools;
+use crate::{image, mesh};
 
+/// Image of Envoy.
+const ENVOY_IMAGE: &str = "concord-test/envoy:1";
 /// Image of the real Consul, for comparisons.
 const ORACLE_IMAGE: &str = "concord-test/oracle:1";
 
@@ -27,6 +29,10 @@ const COMPARED: &[&str] = &[
     "the_real_consul_on_the_same_kubernetes",
 ];
 
+/// Measurement of the mesh, and the tests that it depends on.
+const MESH: &[&str] =
+    &["helm_install_with_its_cluster_works_the_first_time", "the_example_cluster_gets_ready", "the_mesh_beside_envoy"];
+
 /// Environment variable that selects tests: parts of their names, separated by commas.
 const SELECTION: &str = "KUBERNETES_TEST";
 
@@ -34,18 +40,25 @@ const SELECTION: &str = "KUBERNETES_TEST";
 pub fn run(log: &Log) -> Result<()> {
     let selected = std::env::var(SELECTION).unwrap_or_default();
     let cases: Vec<&str> = selected.split(',').filter(|name| !name.is_empty()).collect();
-    on_new_cluster(|cluster| test(cluster, log, &cases))
+    on_new_cluster(|cluster| test(cluster, log, &image::build_for_tests(log)?, &cases))
 }
 
-/// Runs `cargo xtask compare`: the same server failures with Concord and with the real Consul.
+/// Runs `cargo xtask compare`: the same server failures with Concord and with the real Consul, or with `mesh` the costs of the node
+/// proxies and of Envoy.
 pub fn compare(arguments: &[String]) -> Result<()> {
-    if !arguments.is_empty() {
-        bail!("usage: cargo xtask compare");
-    }
+    let is_mesh = match arguments {
+        [] => false,
+        [only] if only == "mesh" => true,
+        _ => bail!("usage: cargo xtask compare [mesh]"),
+    };
     let (is_ok, _) = stage::run("compare", |log| {
+        if is_mesh {
+            let image = image::build_for_measurements(log)?;
+            return on_new_cluster(|cluster| test(cluster, log, &image, MESH));
+        }
         on_new_cluster(|cluster| {
             cluster.load_image(&oracle_image()?)?;
-            test(cluster, log, COMPARED)
+            test(cluster, log, &image::build_for_tests(log)?, COMPARED)
         })
     })?;
     if is_ok { Ok(()) } else { bail!("the comparison failed") }
@@ -70,9 +83,11 @@ fn lock(layout: &Layout) -> Result<File> {
     Ok(folder)
 }
 
-/// Runs the named tests, or all.
-fn test(cluster: &Cluster, log: &Log, cases: &[&str]) -> Result<()> {
-    cluster.load_image(&image::build_for_tests(log)?)?;
+/// Runs the named tests with an image of the programs, or all tests.
+fn test(cluster: &Cluster, log: &Log, image: &Path, cases: &[&str]) -> Result<()> {
+    component("helm")?;
+    cluster.load_image(image)?;
+    cluster.load_image(&envoy_image(log)?)?;
     let mut cargo: Command = tools::test_programs(&["kubernetes"]);
     cargo.args(["--features", "tests/kubernetes"]);
     cargo.env("CONCORD_KUBECTL", cluster.layout.kubectl());
@@ -82,11 +97,24 @@ fn test(cluster: &Cluster, log: &Log, cases: &[&str]) -> Result<()> {
     cargo.env("CONCORD_NODE_NAMESPACE", cluster.first().namespace());
     cargo.env("CONCORD_IMAGE", image::name());
     cargo.env("CONCORD_SHELL_IMAGE", images::BUSYBOX);
+    cargo.env("CONCORD_ENVOY_IMAGE", ENVOY_IMAGE);
     cargo.env("CONCORD_ORACLE_IMAGE", ORACLE_IMAGE);
     let figures = tools::target_dir().join("xtask/kubernetes-figures.txt");
     log.run(cargo.env("CONCORD_FIGURES", &figures).arg("--").args(cases))?;
     print!("{}", std::fs::read_to_string(&figures).context("the tests wrote no figures")?);
     Ok(())
+}
+
+/// Returns the archive of an image with Envoy. Builds it if it is not cached.
+fn envoy_image(log: &Log) -> Result<PathBuf> {
+    let program = mesh::envoy(log)?;
+    let name = program.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    // The archive of another version is not used.
+    let archive = images::archive(&tools::cache()?, &name);
+    if !archive.exists() {
+        images::bake_programs(&[program], &format!("ENTRYPOINT [\"/bin/{name}\"]"), ENVOY_IMAGE, &archive)?;
+    }
+    Ok(archive)
 }
 
 /// Returns the archive of an image with the real Consul. Builds it if it is not cached.

@@ -140,18 +140,4 @@ fn remove_namespaces(layout: &Layout) {
     for namespace in ours.iter().filter(|name| existing.contains(&name.as_str())) {
         let _ = run(&mut command("ip", ["netns", "del", namespace]));
     }
-    remove_pod_namespaces(&existing);
-}
-
-/// Removes the network namespaces of pods, which containerd names `cni-<uuid>`, if they contain no process. A pod that
-/// another cluster is just starting may lose its namespace, and then gets a new one.
-fn remove_pod_namespaces(existing: &[&str]) {
-    for namespace in existing.iter().filter(|name| name.starts_with("cni-")) {
-        let addresses = run(&mut command("ip", ["-n", namespace, "-o", "-4", "addr"])).unwrap_or_default();
-        let processes = run(&mut command("ip", ["netns", "pids", namespace])).unwrap_or_default();
-        let ours = addresses.contains(" 10.244.") || !addresses.contains(" eth0 ");
-        if ours && processes.trim().is_empty() {
-            let _ = run(&mut command("ip", ["netns", "del", namespace]));
-        }
-    }
 }

@@ -4,19 +4,21 @@ use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process;
 
 use client::{Client, QueryOptions};
-use model::{Json, merge_central_config};
+use model::Json;
 use nix::sys::memfd::{MFdFlags, memfd_create};
-use proxy::registration::sidecar_of;
+use proxy::registration::{sidecar_of, with_defaults};
 use serde_json::json;
 use xds::bootstrap::Bootstrap;
 
-use super::gateway;
+use super::{catalog_proxy, gateway};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{token, with_agent};
 use crate::flags::{Flag, Parsed, Takes};
+use crate::login::write_secret;
 
 /// Default port for the configuration of proxies.
 const GRPC_PORT: u16 = 8502;
@@ -46,13 +48,25 @@ pub const COMMAND: Command = Command {
         Flag::new("bootstrap", Takes::Bool, "Print the configuration that Envoy starts with, and exit."),
         gateway::DEREGISTER,
         Flag::new("envoy-binary", Takes::Text("string"), "Path of Envoy. Defaults to envoy in $PATH."),
+        Flag::new(
+            "envoy-ready-bind-address",
+            Takes::Text("address"),
+            "Address where a sidecar answers /ready once it has its configuration. Needs -envoy-ready-bind-port.",
+        ),
+        Flag::new("envoy-ready-bind-port", Takes::Uint, "Port for -envoy-ready-bind-address."),
         gateway::GATEWAY,
         Flag::new(
             "grpc-addr",
             Takes::Text("address"),
-            "Address of the agent's gRPC port. Also CONSUL_GRPC_ADDR. Defaults to the port that the agent reports.",
+            "Address of the agent's gRPC port; with https:// for port 8503. Also CONSUL_GRPC_ADDR. Defaults to the port that the agent reports.",
         ),
         Flag::new("grpc-ca-file", Takes::Text("string"), "CA certificates for gRPC with TLS. Also CONSUL_GRPC_CACERT."),
+        Flag::new(
+            "node-name",
+            Takes::Text("string"),
+            "Node in the catalog with the registration of -proxy-id, for a proxy that is not registered with an agent.",
+        ),
+        Flag::new("output", Takes::Text("path"), "With -bootstrap: write the configuration to this file instead."),
         Flag::new("proxy-id", Takes::Text("string"), "ID of the proxy's registration. Also CONNECT_PROXY_ID."),
         gateway::REGISTER,
         gateway::SERVICE,
@@ -60,6 +74,11 @@ pub const COMMAND: Command = Command {
             "sidecar-for",
             Takes::Text("string"),
             "ID of the service instance whose sidecar this proxy is. Also CONNECT_SIDECAR_FOR.",
+        ),
+        Flag::new(
+            "wait",
+            Takes::Text("duration"),
+            "With -node-name: longest wait for the registration. Defaults to 0s.",
         ),
         gateway::WAN_ADDRESS,
     ],
@@ -74,7 +93,11 @@ fn run(parsed: &Parsed) -> Outcome {
         Ok(Report::line(serde_json::to_string_pretty(&document).unwrap_or_default()))
     })?;
     if parsed.is_set("bootstrap") {
-        return Ok(found);
+        let Some(path) = parsed.text("output") else { return Ok(found) };
+        // It contains the token.
+        let written = write_secret(Path::new(path), &String::from_utf8_lossy(&found.out));
+        written.map_err(|error| Failure::new(format!("cannot write {path}: {error}")))?;
+        return Ok(Report::silent());
     }
     Err(Failure::new(start(parsed, &found.out)))
 }
@@ -104,6 +127,9 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let given = |flag: &str, name: &str| parsed.text(flag).map(str::to_owned).or_else(|| variable(name));
     let proxy_id = match (parsed.text("gateway"), given("proxy-id", "CONNECT_PROXY_ID")) {
+        (Some("mesh"), _) => {
+            return Err("mesh gateways need no Envoy: use `consul connect proxy -gateway mesh`".to_owned());
+        }
         (Some(kind), None) => gateway::find(client, parsed, kind).await?,
         (Some(kind), Some(_)) if parsed.is_set("register") => gateway::find(client, parsed, kind).await?,
         (_, Some(id)) => id,
@@ -112,30 +138,61 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String
             None => return Err("name the proxy with -sidecar-for, -proxy-id or -gateway".to_owned()),
         },
     };
-    let registration = read(client, "/v1/agent/service", &proxy_id).await?;
-    let registration = registration.ok_or_else(|| format!("the agent has no service with the ID {proxy_id:?}"))?;
+    let node_name = parsed.text("node-name").unwrap_or_default().to_owned();
+    let registration = if node_name.is_empty() {
+        let found = read(client, "/v1/agent/service", &proxy_id).await?;
+        found.ok_or_else(|| format!("the agent has no service with the ID {proxy_id:?}"))?
+    } else {
+        catalog_proxy::find(client, &node_name, &proxy_id, parsed.text("wait")).await?
+    };
+    let registration = with_defaults(client, registration).await?;
     let is_gateway = registration["Kind"] != model::CONNECT_PROXY;
     let service = if is_gateway { &registration["Service"] } else { &registration["Proxy"]["DestinationServiceName"] };
     let service = service.as_str().unwrap_or_default().to_owned();
-    let this_agent = read(client, "/v1/agent/self", "").await?.unwrap_or_default();
-    let config = central_config(client, &registration["Proxy"], &service).await?;
     let admin = parsed.text("admin-bind").unwrap_or("localhost:19000").replacen("localhost", "127.0.0.1", 1);
     let admin: SocketAddr = admin.parse().map_err(|_| format!("-admin-bind {admin:?} is not of the form IP:port"))?;
     let ca_file = given("grpc-ca-file", "CONSUL_GRPC_CACERT");
-    let agent_ca =
-        ca_file.map(|path| std::fs::read_to_string(&path).map_err(|error| format!("cannot read {path}: {error}")));
+    let grpc_addr = given("grpc-addr", "CONSUL_GRPC_ADDR");
+    let agent_ca = match ca_file {
+        Some(path) => Some(std::fs::read_to_string(&path).map_err(|error| format!("cannot read {path}: {error}"))?),
+        // The servers show a certificate of the mesh on their port for gRPC with TLS.
+        None if grpc_addr.as_ref().is_some_and(|address| address.starts_with("https://")) => {
+            let roots = read(client, "/v1/agent/connect/ca/roots", "").await?.unwrap_or_default();
+            let roots = roots["Roots"].as_array().into_iter().flatten();
+            Some(roots.filter_map(|root| root["RootCert"].as_str()).collect())
+        }
+        None => None,
+    };
+    // The token of a service may not read the settings of the agent.
+    let is_known = grpc_addr.is_some() && registration["Datacenter"].is_string();
+    let this_agent = if is_known { None } else { read(client, "/v1/agent/self", "").await? }.unwrap_or_default();
+    let datacenter = registration["Datacenter"].as_str().or(this_agent["Config"]["Datacenter"].as_str());
     Ok(Bootstrap {
-        datacenter: this_agent["Config"]["Datacenter"].as_str().unwrap_or_default().to_owned(),
-        agent: grpc_address(given("grpc-addr", "CONSUL_GRPC_ADDR").as_deref(), parsed, &this_agent["xDS"])?,
-        agent_ca: agent_ca.transpose()?,
-        ready: ready_address(&registration).filter(|_| is_gateway),
+        datacenter: datacenter.unwrap_or_default().to_owned(),
+        agent: grpc_address(grpc_addr.as_deref(), parsed, &this_agent["xDS"])?,
+        agent_ca,
+        // The registered address of a terminating gateway is that of its listener.
+        ready: match given_ready_address(parsed)? {
+            None if is_gateway && registration["Kind"] != model::TERMINATING_GATEWAY => ready_address(&registration),
+            given => given,
+        },
         admin,
         admin_access_log: parsed.text("admin-access-log-path").unwrap_or("/dev/null").to_owned(),
         token: token(parsed, &variable)?,
         proxy_id,
+        node_name,
         service,
-        config,
+        config: registration["Proxy"].get("Config").cloned().unwrap_or_else(|| json!({})),
     })
+}
+
+/// Returns the address in the flags where the proxy says whether it is ready.
+fn given_ready_address(parsed: &Parsed) -> Result<Option<SocketAddr>, String> {
+    let Some(port) = parsed.uint("envoy-ready-bind-port") else { return Ok(None) };
+    let port = u16::try_from(port).map_err(|_| format!("-envoy-ready-bind-port {port} is above 65535"))?;
+    let host = parsed.text("envoy-ready-bind-address").unwrap_or("127.0.0.1");
+    let host = host.parse().map_err(|_| format!("-envoy-ready-bind-address {host:?} is not an IP address"))?;
+    Ok(Some(SocketAddr::new(host, port)))
 }
 
 /// Returns the registered address. There, a gateway says whether it is ready.
@@ -143,14 +200,6 @@ fn ready_address(registration: &Json) -> Option<SocketAddr> {
     let (address, port) = (registration["Address"].as_str()?, registration["Port"].as_u64()?);
     let ip = if address.is_empty() { Ipv4Addr::UNSPECIFIED.into() } else { address.parse::<IpAddr>().ok()? };
     Some(SocketAddr::new(ip, u16::try_from(port).ok().filter(|port| *port > 0)?))
-}
-
-/// Returns the proxy's `Config` with what config entries add.
-async fn central_config(client: &Client, proxy: &Json, service: &str) -> Result<Json, String> {
-    let own = read(client, "/v1/config/service-defaults", service).await?.unwrap_or_default();
-    let all = read(client, "/v1/config/proxy-defaults", "global").await?.unwrap_or_default();
-    let merged = merge_central_config(proxy, own.as_object(), all.as_object());
-    Ok(merged.get("Config").cloned().unwrap_or_else(|| json!({})))
 }
 
 async fn read(client: &Client, path: &str, name: &str) -> Result<Option<Json>, String> {

@@ -1,7 +1,7 @@
-//! Gateways of `consul connect envoy -gateway`: their registration with the agent.
+//! Gateways of `consul connect envoy -gateway` and `consul connect proxy -gateway`: their registration with the agent.
 
 use client::{Client, Method, QueryOptions};
-use model::{API_GATEWAY, INGRESS_GATEWAY, Json};
+use model::{API_GATEWAY, INGRESS_GATEWAY, Json, MESH_GATEWAY, TERMINATING_GATEWAY};
 use proxy::join;
 use proxy::registration::services;
 use serde_json::json;
@@ -15,7 +15,7 @@ const PORT: u16 = 8443;
 const DEREGISTER_AFTER: &str = "6h";
 
 pub(super) const GATEWAY: Flag =
-    Flag::new("gateway", Takes::Text("string"), "Start Envoy as a gateway: \"api\" or \"ingress\".");
+    Flag::new("gateway", Takes::Text("string"), "Start Envoy as a gateway: \"api\", \"ingress\" or \"terminating\".");
 pub(super) const REGISTER: Flag =
     Flag::new("register", Takes::Bool, "Register the gateway with the agent before it starts.");
 pub(super) const SERVICE: Flag = Flag::new(
@@ -45,8 +45,9 @@ fn kind_of(name: &str) -> Result<&'static str, String> {
     match name {
         "api" => Ok(API_GATEWAY),
         "ingress" => Ok(INGRESS_GATEWAY),
-        "mesh" | "terminating" => Err(format!("-gateway {name} is not supported yet; api and ingress are")),
-        _ => Err(format!("-gateway {name:?} is not one of: api, ingress")),
+        "mesh" => Ok(MESH_GATEWAY),
+        "terminating" => Ok(TERMINATING_GATEWAY),
+        _ => Err(format!("-gateway {name:?} is not one of: api, ingress, mesh, terminating")),
     }
 }
 
@@ -121,7 +122,6 @@ mod tests {
     #[test]
     fn other_gateways_are_refused() {
         assert_eq!(kind_of("ingress"), Ok(INGRESS_GATEWAY));
-        assert!(kind_of("mesh").unwrap_err().contains("not supported yet"));
-        assert!(kind_of("x").unwrap_err().contains("api, ingress"));
+        assert!(kind_of("x").unwrap_err().contains("api, ingress, mesh, terminating"));
     }
 }

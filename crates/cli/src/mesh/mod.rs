@@ -1,11 +1,13 @@
 //! The commands of the mesh: `consul config`, `consul connect` and `consul intention`.
 
 pub mod authority;
+mod catalog_proxy;
 pub mod config;
 pub mod envoy;
 pub mod expose;
 mod gateway;
 pub mod intention;
+pub mod node_proxy;
 pub mod proxy;
 pub mod troubleshoot;
 

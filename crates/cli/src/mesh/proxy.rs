@@ -10,6 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::gateway;
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::agent;
 use crate::flags::{Flag, Parsed, Takes};
@@ -17,7 +18,7 @@ use crate::flags::{Flag, Parsed, Takes};
 /// Most threads that copy bytes.
 const WORKERS_MAX: usize = 4;
 /// Time for open connections to end after the proxy was told to stop.
-const GRACE: Duration = Duration::from_secs(25);
+pub(super) const GRACE: Duration = Duration::from_secs(25);
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -28,14 +29,18 @@ pub const COMMAND: Command = Command {
             SIGINT or SIGTERM.\n\nRun it as the sidecar of a registered service:\n\n    $ consul connect proxy -sidecar-for \
             web\n\nReach the service db on the local port 8181, as the service web:\n\n    $ consul connect proxy -service \
             web -upstream db:8181\n\nAccept connections for the local service db:\n\n    $ consul connect proxy -service db \
-            -service-addr 127.0.0.1:5432 \\\n        -listen :8443 -register",
+            -service-addr 127.0.0.1:5432 \\\n        -listen :8443 -register\n\nPass connections between datacenters on:\n\n    \
+            $ consul connect proxy -gateway mesh -register -wan-address 192.0.2.1:8443",
     flags: &[
+        gateway::ADDRESS,
+        gateway::DEREGISTER,
+        Flag::new("gateway", Takes::Text("string"), "Run as a gateway. The only kind is \"mesh\"; others need Envoy."),
         Flag::new("listen", Takes::Text("string"), "Address for connections of other proxies. Needs -service-addr."),
         Flag::new("log-json", Takes::Bool, "Log in JSON format."),
         Flag::new("log-level", Takes::Text("string"), "Log level. Defaults to INFO."),
         Flag::new("pprof-addr", Takes::Text("string"), "Accepted for compatibility. Profiles are taken of agents."),
         Flag::new("proxy-id", Takes::Text("string"), "ID of the proxy's registration. Also CONNECT_PROXY_ID."),
-        Flag::new("register", Takes::Bool, "Register the proxy with the agent. Needs -listen."),
+        Flag::new("register", Takes::Bool, "Register the proxy with the agent. Needs -listen or -gateway."),
         Flag::new("register-id", Takes::Text("string"), "Suffix for the ID of that registration."),
         Flag::new("service", Takes::Text("string"), "Name of the service that the proxy represents."),
         Flag::new("service-addr", Takes::Text("string"), "Address of the local service."),
@@ -49,6 +54,7 @@ pub const COMMAND: Command = Command {
             Takes::Text("value"),
             "Service to reach, as name:port or name:address:port. May be repeated.",
         ),
+        gateway::WAN_ADDRESS,
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
@@ -61,6 +67,8 @@ enum Source {
     Registration(String),
     /// The registration of the sidecar of a service instance.
     SidecarOf(String),
+    /// The registration of a mesh gateway.
+    MeshGateway,
     /// The flags.
     Flags(Settings),
 }
@@ -68,14 +76,23 @@ enum Source {
 fn run(parsed: &Parsed) -> Outcome {
     let source = source(parsed, |name| std::env::var(name).ok()).map_err(Failure::new)?;
     let client = agent(parsed)?;
+    let registration = registration(parsed, &client, &source)?;
+    start(parsed, async move |stop| run_until_stopped(client, parsed, source, registration, stop).await)
+}
+
+/// Starts the log and runs a proxy. The token that it gets is cancelled at SIGINT and SIGTERM.
+pub(super) fn start(parsed: &Parsed, run: impl AsyncFnOnce(CancellationToken) -> Result<(), String>) -> Outcome {
     let level = parsed.text("log-level").unwrap_or("INFO").to_owned();
     log::start(log::Settings { level, json: parsed.is_set("log-json"), ..log::Settings::default() })
         .map_err(|error| Failure::new(format!("{error:#}")))?;
     let workers = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
     let runtime = runtime.map_err(|error| Failure::new(format!("Error starting the runtime: {error}")))?;
-    let registration = registration(parsed, &client, &source)?;
-    let ended = runtime.block_on(run_until_stopped(client, source, registration));
+    let ended = runtime.block_on(async {
+        let stop = CancellationToken::new();
+        stop_on_signals(stop.clone()).map_err(|error| format!("cannot wait for signals: {error}"))?;
+        run(stop).await
+    });
     runtime.shutdown_background();
     log::flush();
     ended.map(|()| Report::silent()).map_err(Failure::new)
@@ -83,17 +100,18 @@ fn run(parsed: &Parsed) -> Outcome {
 
 async fn run_until_stopped(
     client: Client,
+    parsed: &Parsed,
     source: Source,
     registration: Option<SelfRegistration>,
+    stop: CancellationToken,
 ) -> Result<(), String> {
-    let stop = CancellationToken::new();
-    let _signals = stop_on_signals(stop.clone()).map_err(|error| format!("cannot wait for signals: {error}"))?;
     let settings = match source {
         Source::Registration(id) => settings_of(&client, &id).await?,
         Source::SidecarOf(instance) => settings_of(&client, &sidecar_of(&client, &instance).await?).await?,
+        Source::MeshGateway => settings_of(&client, &gateway::find(&client, parsed, "mesh").await?).await?,
         Source::Flags(settings) => watch::channel(settings).1,
     };
-    let run = proxy::run(client, settings, stop.clone(), GRACE);
+    let run = proxy::run(client, settings, stop, GRACE);
     let Some(registration) = registration else { return run.await.map_err(|error| error.to_string()) };
     let ended = tokio::select! {
         ended = run => ended.map_err(|error| error.to_string()),
@@ -104,19 +122,20 @@ async fn run_until_stopped(
 }
 
 /// Cancels the token at SIGINT and SIGTERM.
-fn stop_on_signals(stop: CancellationToken) -> std::io::Result<tokio::task::JoinHandle<()>> {
+fn stop_on_signals(stop: CancellationToken) -> std::io::Result<()> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    Ok(tokio::spawn(async move {
+    tokio::spawn(async move {
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
         stop.cancel();
-    }))
+    });
+    Ok(())
 }
 
 fn registration(parsed: &Parsed, client: &Client, source: &Source) -> Result<Option<SelfRegistration>, Failure> {
-    if !parsed.is_set("register") {
+    if !parsed.is_set("register") || *source == Source::MeshGateway {
         return Ok(None);
     }
     let Source::Flags(Settings { service, inbound: Some(inbound), .. }) = source else {
@@ -139,6 +158,11 @@ fn source(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<
         let set = || variable(name).filter(|value| !value.is_empty());
         parsed.text(flag).map(str::to_owned).or_else(set)
     };
+    match parsed.text("gateway") {
+        Some("mesh") => return Ok(Source::MeshGateway),
+        Some(kind) => return Err(format!("-gateway {kind:?} needs Envoy: use `consul connect envoy`")),
+        None => {}
+    }
     let service = parsed.text("service");
     if let Some(id) = given("proxy-id", "CONNECT_PROXY_ID").filter(|_| service.is_none()) {
         return Ok(Source::Registration(id));
@@ -158,7 +182,7 @@ fn source(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<
     if inbound.is_none() && upstreams.is_empty() {
         return Err("the proxy has nothing to do: give -upstream, or -listen with -service-addr".to_owned());
     }
-    Ok(Source::Flags(Settings { service, inbound, upstreams }))
+    Ok(Source::Flags(Settings { service, inbound, upstreams, ..Settings::default() }))
 }
 
 /// Adds a host to `:port`.
@@ -180,7 +204,7 @@ fn upstream(text: &str) -> Result<Upstream, String> {
         return Err(wrong(if name.is_empty() { "the name is missing" } else { "the port is not valid" }));
     }
     let listen = if address.contains(':') { address.to_owned() } else { format!("127.0.0.1:{address}") };
-    Ok(Upstream { kind, name: name.to_owned(), datacenter: String::new(), listen })
+    Ok(Upstream { kind, name: name.to_owned(), datacenter: String::new(), listen, mesh_gateway: String::new() })
 }
 
 #[cfg(test)]

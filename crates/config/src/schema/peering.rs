@@ -10,7 +10,7 @@ pub(super) static PEERING: &[Setting] = &[
         "ports.grpc_tls",
         Int,
         "null",
-        "Port for connections from peered clusters (servers only); defaults to 8503 if connect.enabled is set, -1 disables it.",
+        "Port that serves Envoy proxies with TLS, on servers also peered clusters; defaults to 8503 on servers if connect.enabled is set, -1 disables it.",
     )
     .flag("grpc-tls-port"),
     Setting::new("ports.grpc", Int, "-1", "Port that serves the configuration of Envoy proxies (xDS); -1 disables it. 8502 in dev mode.")

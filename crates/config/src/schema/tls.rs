@@ -3,7 +3,7 @@
 use super::Kind::{Bool, Text};
 use super::{Kind, Setting, Support};
 
-const GRPC: &str = "the configuration of Envoy proxies is served without TLS; keep ports.grpc on the local host";
+const AUTO_CERT: &str = "servers always show a certificate of the mesh on ports.grpc_tls, and clients that of auto_encrypt if tls.grpc has none";
 
 const fn row(key: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Setting {
     Setting::new(key, kind, default, doc).reloadable()
@@ -56,7 +56,7 @@ pub(super) static FLAT: &[Setting] = &[
     row("tls.defaults.verify_server_hostname", Bool, "null", HOSTNAME),
     row("tls.internal_rpc.verify_server_hostname", Bool, "null", HOSTNAME),
     row("tls.grpc.use_auto_cert", Bool, "null", "Show the certificate of auto_encrypt.")
-        .support(Support::NoEffect(GRPC)),
+        .support(Support::NoEffect(AUTO_CERT)),
 ];
 
 /// The same for all protocols, and for each.
@@ -64,5 +64,5 @@ pub(super) static BLOCKS: [[Setting; 8]; 4] = [
     block!("defaults", Support::Works),
     block!("internal_rpc", Support::Works),
     block!("https", Support::Works),
-    block!("grpc", Support::NoEffect(GRPC)),
+    block!("grpc", Support::Works),
 ];

@@ -94,7 +94,11 @@ pub async fn leaf(call: &mut Call<'_>) -> Answer {
         return Err(Failure::internal("URI must be either service or agent"));
     }
     let token = call.token();
-    call.caller().await?.require(::acl::Resource::Service, &service, ::acl::Level::Write)?;
+    let (resource, level) = (::acl::Resource::Service, ::acl::Level::Write);
+    if !call.caller().await?.allows(resource, &service, level) {
+        // The proxy of a new service asks as soon as it is allowed to.
+        call.state.rights.recheck(&token).await?.require(resource, &service, level)?;
+    }
     if service.contains('/') {
         let roots = known(call).await?.ok_or_else(|| Failure::internal(DISABLED))?;
         let trust_domain = roots["TrustDomain"].as_str().unwrap_or_default().to_owned();

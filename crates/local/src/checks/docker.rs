@@ -4,7 +4,8 @@
 //! and inspect its exit status.
 
 use bytes::Bytes;
-use client::dial::{Wire, dial, reason, split};
+use client::dial::{Wire, dial, split};
+use client::os_error_text;
 use http::header::{CONTENT_TYPE, HOST};
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -66,7 +67,9 @@ impl Daemon<'_> {
     async fn connect(&self) -> Result<Box<dyn Wire>, String> {
         if let Some(path) = self.host.strip_prefix("unix://") {
             let stream = UnixStream::connect(path).await;
-            return Ok(Box::new(stream.map_err(|error| format!("dial unix {path}: connect: {}", reason(&error)))?));
+            return Ok(Box::new(
+                stream.map_err(|error| format!("dial unix {path}: connect: {}", os_error_text(&error)))?,
+            ));
         }
         let address = self.host.split_once("://").map_or(self.host, |(_, address)| address);
         let (host, port) = split(address.trim_end_matches('/'))?;

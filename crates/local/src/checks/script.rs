@@ -8,7 +8,7 @@ use std::os::fd::OwnedFd;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use client::dial::reason;
+use client::os_error_text;
 use model::{Status, format_duration};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -70,7 +70,7 @@ pub fn status_of(code: Option<i32>) -> Status {
 /// If the program cannot be started or does not exit in time. The message is used as the check output.
 pub async fn execute(args: &[String], timeout: Duration, limit: usize) -> Result<Ended, String> {
     let name = args.first().map_or("", String::as_str);
-    let failed = |error: io::Error| format!("fork/exec {name}: {}", reason(&error));
+    let failed = |error: io::Error| format!("fork/exec {name}: {}", os_error_text(&error));
     let (mut child, mut printed) = start(args).map_err(failed)?;
     let mut group = Group(child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw));
     let mut output = Tail::new(limit);

@@ -3,7 +3,8 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use client::dial::{reason, split};
+use client::dial::split;
+use client::os_error_text;
 use model::Status;
 use tokio::net::UdpSocket;
 
@@ -27,7 +28,7 @@ async fn ask(address: &str) -> Result<(), String> {
         SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
         SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
     };
-    let failed = |error: std::io::Error| format!("udp {target}: {}", reason(&error));
+    let failed = |error: std::io::Error| format!("udp {target}: {}", os_error_text(&error));
     let socket = UdpSocket::bind(any).await.map_err(failed)?;
     socket.connect(target).await.map_err(failed)?;
     socket.send(&[]).await.map_err(failed)?;

@@ -21,12 +21,16 @@ type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 /// Creates all TLS configurations of the agent.
 pub(super) fn all(role: &Role, settings: &Tls, given: &Given) -> Result<Current, TlsError> {
     let mut current = Current::default();
-    let https = &settings.https;
-    if https.has_identity() || given.identity.is_some() {
-        let mut config = server_config(https, (given, &[], false), &mut current.shown)?;
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        current.https = Some(Arc::new(config));
-    }
+    let mut http_config = |settings: &TlsProtocol, version: &[u8]| {
+        if !settings.has_identity() && given.identity.is_none() {
+            return Ok(None);
+        }
+        let mut config = server_config(settings, (given, &[], false), &mut current.shown)?;
+        config.alpn_protocols = vec![version.to_vec()];
+        Ok(Some(Arc::new(config)))
+    };
+    current.https = http_config(&settings.https, b"http/1.1")?;
+    current.grpc = http_config(&settings.grpc, b"h2")?;
     let rpc = &settings.internal_rpc;
     if role.is_server && rpc.has_identity() {
         let agents = (given, &given.of_agents[..], role.accepts_no_client_cert);

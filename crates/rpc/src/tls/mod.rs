@@ -67,6 +67,7 @@ pub struct AgentTls {
 #[derive(Debug, Default)]
 struct Current {
     https: Option<Arc<ServerConfig>>,
+    grpc: Option<Arc<ServerConfig>>,
     rpc_in: Option<Arc<ServerConfig>>,
     rpc_out: Option<Arc<ClientConfig>>,
     shown: Vec<Shown>,
@@ -159,14 +160,29 @@ impl AgentTls {
     /// # Errors
     /// Returns the cause as text for the log.
     pub async fn accept_https(&self, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
-        let Some(config) = self.current.load().https.clone() else {
-            return Err("no certificate is configured for HTTPS".to_owned());
-        };
-        let limit = self.settings.load().https.handshake_timeout;
-        match tokio::time::timeout(limit, TlsAcceptor::from(config).accept(stream)).await {
-            Ok(done) => done.map_err(|error: io::Error| reason(&error)),
-            Err(_) => Err("it took too long".to_owned()),
-        }
+        let config = self.current.load().https.clone();
+        accept(stream, config, self.settings.load().https.handshake_timeout).await
+    }
+
+    /// Performs the TLS handshake with an Envoy proxy, with a timeout.
+    ///
+    /// # Errors
+    /// Returns the cause as text for the log.
+    pub async fn accept_grpc(&self, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
+        let config = self.current.load().grpc.clone();
+        accept(stream, config, self.settings.load().grpc.handshake_timeout).await
+    }
+}
+
+async fn accept(
+    stream: TcpStream,
+    config: Option<Arc<ServerConfig>>,
+    limit: Duration,
+) -> Result<TlsStream<TcpStream>, String> {
+    let config = config.ok_or("the agent has no certificate: set cert_file and key_file")?;
+    match tokio::time::timeout(limit, TlsAcceptor::from(config).accept(stream)).await {
+        Ok(done) => done.map_err(|error: io::Error| reason(&error)),
+        Err(_) => Err("it took too long".to_owned()),
     }
 }
 
@@ -181,7 +197,7 @@ fn stamps(settings: &Tls) -> Vec<Stamp> {
         (path, length, found.and_then(|found| found.modified().ok()))
     };
     let mut paths: Vec<PathBuf> = Vec::new();
-    for protocol in [&settings.https, &settings.internal_rpc] {
+    for protocol in [&settings.https, &settings.internal_rpc, &settings.grpc] {
         paths.extend(files(protocol).cloned());
         // The modification time of a folder does not change when a file in it is overwritten.
         if let Some(folder) = protocol.ca_path.as_ref().and_then(|folder| std::fs::read_dir(folder).ok()) {

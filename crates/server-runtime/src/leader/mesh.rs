@@ -1,12 +1,18 @@
-//! Service mesh tasks of the leader: initializes the Connect CA, removes old roots, and writes the configured config
-//! entries.
+//! Service mesh tasks of the leader: initializes the Connect CA or has it signed by the primary datacenter, removes old roots,
+//! and writes the configured config entries.
 
 use std::time::SystemTime;
 
+use connect_ca::PrimaryRoots;
 use model::Json;
 use raft::node::ProposeError;
-use server::request::{Consistency, MeshWrite};
+use rpc::limits;
+use server::request::{
+    Action, Body, Cluster, Consistency, ErrorKind, Form, MeshQuery, MeshWrite, Query, ReadOptions, RequestError,
+    Response,
+};
 use state::Command;
+use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::{LeaderContext, propose};
@@ -20,7 +26,11 @@ pub(super) async fn keep_authority(context: &LeaderContext) {
     let command = {
         let view = context.raft.reader().view();
         let (given, now) = (Json::Object(context.mesh.ca_config.clone()), SystemTime::now());
-        match connect_ca::initialize(&view, &given, Uuid::new_v4().to_string(), now) {
+        let initialized = match context.local.replicator().is_from_primary() {
+            true => Ok(None),
+            false => connect_ca::initialize(&view, &given, Uuid::new_v4().to_string(), now),
+        };
+        match initialized {
             Ok(Some(command)) => Some(command),
             Ok(None) => connect_ca::prune(&view, now),
             Err(error) => {
@@ -39,6 +49,66 @@ pub(super) async fn keep_authority(context: &LeaderContext) {
             tracing::warn!(target: "agent::connect", %error, "failed to write the certificate authority, will retry");
         }
         Err(ProposeError::NotLeader) => {}
+    }
+}
+
+/// Keeps the authority of a secondary datacenter signed by the primary one. Never returns.
+pub(super) async fn follow_primary(context: &LeaderContext) {
+    let primary = context.local.replicator().primary.as_ref().filter(|_| context.mesh.enabled);
+    let Some(primary) = primary else { return std::future::pending().await };
+    let (mut index, mut is_failing) = (0, false);
+    loop {
+        match Box::pin(adopt_roots(context, &primary.datacenter, index)).await {
+            Ok(next) => (index, is_failing) = (next, false),
+            Err(error) => {
+                if !is_failing {
+                    tracing::warn!(
+                        target: "agent::connect", %error, datacenter = primary.datacenter,
+                        "the primary datacenter has not signed the certificate authority of this one, will retry"
+                    );
+                }
+                (index, is_failing) = (0, true);
+                sleep(limits::COPY_RETRY).await;
+            }
+        }
+    }
+}
+
+/// Waits until the roots of the primary datacenter have an index above `index`, or for a while. Adopts them if they have changed,
+/// or if the certificate must be renewed. Returns their index.
+async fn adopt_roots(context: &LeaderContext, primary: &str, index: u64) -> Result<u64, RequestError> {
+    if let Err(ProposeError::Failed(error)) = context.raft.ready_to_read(Consistency::Consistent).await {
+        return Err(error);
+    }
+    let unexpected = || RequestError::new(ErrorKind::Failed, "unexpected response from the primary datacenter");
+    let ask = |action| context.local.call_datacenter(primary, context.tokens.replication(), action);
+    let wait_ms = u64::try_from(limits::COPY_WAIT.as_millis()).unwrap_or(u64::MAX);
+    let options = ReadOptions { min_index: index, wait_ms, form: Form::Json, ..ReadOptions::default() };
+    let Response::Read(meta, Body::Json { json, .. }) =
+        ask(Action::Read(options, Query::Mesh(MeshQuery::CaRoots))).await?
+    else {
+        return Err(unexpected());
+    };
+    let roots: PrimaryRoots = serde_json::from_slice(&json).map_err(|_| unexpected())?;
+    if connect_ca::is_current(&context.raft.reader().view(), &roots, SystemTime::now()) {
+        return Ok(meta.index);
+    }
+    let (key, request) = connect_ca::new_intermediate(&roots)?;
+    let Response::Json(certificate) = ask(Action::Cluster(Cluster::SignIntermediate { request })).await? else {
+        return Err(unexpected());
+    };
+    let certificate = serde_json::from_slice(&certificate).map_err(|_| unexpected())?;
+    let command = {
+        let (view, given) = (context.raft.reader().view(), Json::Object(context.mesh.ca_config.clone()));
+        connect_ca::adopt(&view, &roots, (key, certificate), &given, SystemTime::now())
+    };
+    match context.raft.propose(Command::encode(&command).into()).await {
+        Ok(_) => {
+            tracing::info!(target: "agent::connect", primary, "the primary datacenter has signed the certificate authority");
+            Ok(meta.index)
+        }
+        Err(ProposeError::Failed(error)) => Err(error),
+        Err(ProposeError::NotLeader) => Err(RequestError::no_leader()),
     }
 }
 

@@ -94,6 +94,7 @@ pub async fn run(context: Arc<LeaderContext>) {
             () = expire_keys(&context.raft) => {}
             () = replication::copy_all(&context) => {}
             () = peering::keep_peerings(&context) => {}
+            () = mesh::follow_primary(&context) => {}
             lost = leadership.wait_for(|state| !state.is_local) => {
                 tracing::info!(target: "agent::leader", "cluster leadership lost");
                 if lost.is_err() {

@@ -12,7 +12,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use server::peering::server_name;
 use state::View;
 
-use super::ALPN;
+use super::{ALPN, HTTP2};
 
 /// Current certificate.
 #[derive(Default)]
@@ -57,6 +57,6 @@ fn tls_config(made: &ServerCertificate) -> Result<ServerConfig, String> {
     // Peers authenticate with the secret of their peering instead of a certificate.
     let builder = builder.map_err(unusable)?.with_no_client_auth();
     let mut config = builder.with_single_cert(chain, key).map_err(unusable)?;
-    config.alpn_protocols = vec![ALPN.to_vec()];
+    config.alpn_protocols = vec![ALPN.to_vec(), HTTP2.to_vec()];
     Ok(config)
 }

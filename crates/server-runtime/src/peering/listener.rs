@@ -17,13 +17,14 @@ use rpc::wire::Wire;
 use server::peering::{PeerCall, PeerReply, PeeringRequest};
 use server::request::{Action, Cluster, Request, RequestError, Response};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
 use super::certificate::Certificate;
-use super::{ALPN, limits};
+use super::{ALPN, HTTP2, limits};
 use crate::server::Server;
 
 /// Running listener. Dropping it stops accepting connections and closes the existing ones.
@@ -37,8 +38,12 @@ impl Drop for PeerListener {
     }
 }
 
+/// Connection of an Envoy proxy.
+pub type ProxyConnection = TlsStream<TcpStream>;
+
 struct Shared {
     handler: PeerHandler,
+    proxies: mpsc::Sender<ProxyConnection>,
     certificate: Certificate,
     places: Arc<Semaphore>,
     closed: CancellationToken,
@@ -68,14 +73,19 @@ pub fn bind(config: &mut Arc<Config>) -> Result<Vec<StdListener>> {
 }
 
 impl PeerListener {
-    /// Accepts connections on existing sockets.
+    /// Accepts connections on existing sockets. Those of Envoy proxies are sent to `proxies`.
     ///
     /// # Errors
     /// Returns an error if a socket cannot be used.
-    pub fn start(sockets: Vec<StdListener>, local: &Arc<Server>) -> io::Result<Self> {
+    pub fn start(
+        sockets: Vec<StdListener>,
+        local: &Arc<Server>,
+        proxies: mpsc::Sender<ProxyConnection>,
+    ) -> io::Result<Self> {
         let closed = CancellationToken::new();
         let shared = Arc::new(Shared {
             handler: PeerHandler(Arc::clone(local)),
+            proxies,
             certificate: Certificate::default(),
             places: Arc::new(Semaphore::new(limits::CONNECTIONS_MAX)),
             closed: closed.clone(),
@@ -131,8 +141,10 @@ async fn serve(stream: TcpStream, peer: SocketAddr, shared: &Shared) -> Result<(
     };
     let stream =
         accepted.map_err(|_| "TLS handshake timed out")?.map_err(|error| format!("TLS: {}", reason(&error)))?;
-    if stream.get_ref().1.alpn_protocol() != Some(ALPN) {
-        return Err("the client does not support the peering protocol (ALPN)".to_owned());
+    match stream.get_ref().1.alpn_protocol() {
+        Some(ALPN) => {}
+        Some(HTTP2) => return shared.proxies.send(stream).await.map_err(|_| "the agent is stopping".to_owned()),
+        _ => return Err("the client supports neither the peering protocol nor HTTP/2 (ALPN)".to_owned()),
     }
     serve_calls(Wire::tls(stream), Lane::Requests, false, peer, &shared.handler, &shared.closed).await;
     Ok(())

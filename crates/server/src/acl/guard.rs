@@ -106,6 +106,12 @@ impl Caller {
         self.0.as_ref().is_none_or(|known| known.scope.authorizer.allows(resource, name, level))
     }
 
+    /// Returns whether the default policy allows what no rule is about.
+    #[must_use]
+    pub fn allows_by_default(&self) -> bool {
+        self.0.as_ref().is_none_or(|known| known.scope.authorizer.allows_by_default())
+    }
+
     /// Returns whether the caller has a level for all keys under a prefix.
     #[must_use]
     pub fn allows_key_tree(&self, prefix: &[u8], level: Level) -> bool {

@@ -86,11 +86,6 @@ pub(crate) fn sees_service(caller: &Caller, name: &str) -> bool {
     caller.allows(Service, name, Read)
 }
 
-/// Returns whether services can connect without a matching intention. This is the default policy of ACLs.
-pub(crate) fn allows_by_default(caller: &Caller) -> bool {
-    caller.scope() == 0 || caller.allows(IntentionRight, "", Read)
-}
-
 /// Authorizes access to a config entry. Entries of a service require access to the service, and those of the mesh
 /// require access to the mesh, which operators have. Settings for all proxies are readable by everyone.
 fn entry(caller: &Caller, kind: EntryKind, name: &str, level: Level) -> Result<(), RequestError> {

@@ -181,7 +181,7 @@ pub fn check_cluster(view: &View, caller: &Caller, request: &Cluster) -> Result<
         | Cluster::AutopilotState
         | Cluster::Replication { .. }
         | Cluster::Usage { .. } => Read,
-        Cluster::RemovePeer { .. } | Cluster::TransferLeader { .. } => Change,
+        Cluster::RemovePeer { .. } | Cluster::TransferLeader { .. } | Cluster::SignIntermediate { .. } => Change,
     };
     caller.require(Operator, "", level)
 }

@@ -11,7 +11,6 @@ use state::View;
 use super::entry_rules::list;
 use super::graph::text;
 use crate::acl::Caller;
-use crate::acl::mesh::allows_by_default;
 use crate::filter_rows::IntentionRow;
 use crate::request::mesh::IntentionCheck;
 
@@ -73,7 +72,8 @@ pub(super) fn check(view: &View, caller: &Caller, check: &IntentionCheck) -> Jso
     match candidates.iter().filter(is_enforced).find(|it| it.covers(IntentionSide::Source, &source.0, &source.1)) {
         // An intention with permissions has no action, because its decision depends on the request.
         Some(decisive) => json!({"Allowed": decisive.allows(), "Decisive": decisive.summary()}),
-        None => json!({"Allowed": allows_by_default(caller)}),
+        // The default policy of ACLs decides. The permissions of the one who asks do not matter.
+        None => json!({"Allowed": caller.allows_by_default()}),
     }
 }
 

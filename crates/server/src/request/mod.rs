@@ -399,6 +399,11 @@ pub enum Cluster {
         /// Certificate signing request, in PEM format.
         request: String,
     },
+    /// Sign the certificate of another datacenter's Connect CA. Executed by the leader of the primary datacenter.
+    SignIntermediate {
+        /// Certificate signing request, in PEM format.
+        request: String,
+    },
     /// Peering change, or message of a peer. Executed by the leader.
     Peering(Box<PeeringRequest>),
 }
@@ -444,7 +449,7 @@ pub enum Response {
         /// Metadata of the saved state.
         meta: ReadMeta,
     },
-    /// Minified JSON, in response to writes that return an object, [`Cluster::SignCertificate`], [`Cluster::Keys`] and
+    /// Minified JSON, in response to writes that return an object, [`Cluster::SignCertificate`], [`Cluster::SignIntermediate`], [`Cluster::Keys`] and
     /// the generation of a peering token.
     Json(Bytes),
     /// Response to [`Cluster::DatacenterCoordinates`].

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Input, hash};
 use crate::cluster::names::SECRET_FILE;
-use crate::cluster::names::{CLUSTER_META, Names, PORT_DNS, PORT_HTTP, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN};
+use crate::cluster::names::{CLUSTER_META, Names, PORT_DNS, PORT_GRPC, PORT_HTTP, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN};
 use crate::coredns;
 
 /// File with the settings.
@@ -88,6 +88,8 @@ pub fn client_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
     // A stopped client agent comes back with its services. The operator removes it from the cluster when its node is
     // gone.
     settings.insert("leave_on_terminate".to_owned(), false.into());
+    // Envoy gets its configuration there.
+    settings["ports"]["grpc"] = PORT_GRPC.into();
     // The agent of a Kubernetes node keeps its node ID even when it restarts without its data.
     settings.insert("node_id_from_name".to_owned(), true.into());
     let mut settings = merged(settings, &spec.client.extra_config);

@@ -2,6 +2,7 @@
 
 pub mod certificates;
 pub mod config;
+pub mod mesh;
 pub mod monitors;
 pub mod pods;
 pub mod services;
@@ -86,6 +87,10 @@ pub fn build(input: &Input<'_>) -> Objects {
     objects.want_if(is_limited, workloads::disruption_budget(names, spec));
     objects.want(workloads::servers(input));
     objects.want_if(has_clients, workloads::clients(input));
+    // Without their ServiceAccount, the node proxies remove the network plugin when they stop.
+    let has_mesh = spec.mesh.enabled && !spec.hibernate;
+    objects.want_if(has_mesh, service_account(names, "mesh"));
+    objects.want_if(has_mesh, mesh::node_proxies(input));
     if input.has_monitors {
         let wanted = spec.metrics.monitor == Monitor::Auto;
         objects.want_if(wanted, monitors::service_monitor(names, spec));

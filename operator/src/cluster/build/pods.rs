@@ -79,13 +79,25 @@ pub fn client(input: &Input<'_>, settings: &Value) -> Value {
         // Names of Services still resolve.
         pod["dnsPolicy"] = "ClusterFirstWithHostNet".into();
     }
+    choose_client_nodes(&mut pod, spec);
+    changed(template(names, "client", settings, &pod), &spec.client.pod_template)
+}
+
+/// Restricts a pod to the nodes of the client agents.
+pub fn choose_client_nodes(pod: &mut Value, spec: &ConsulClusterSpec) {
     if !spec.client.node_selector.is_empty() {
         pod["nodeSelector"] = json!(spec.client.node_selector);
     }
     if !spec.client.tolerations.is_empty() {
         pod["tolerations"] = json!(spec.client.tolerations);
     }
-    changed(template(names, "client", settings, &pod), &spec.client.pod_template)
+}
+
+/// Adds the Secrets for pulling the image.
+pub fn add_pull_secrets(pod: &mut Value, spec: &ConsulClusterSpec) {
+    if !spec.image.pull_secrets.is_empty() {
+        pod["imagePullSecrets"] = spec.image.pull_secrets.iter().map(|name| json!({"name": name})).collect();
+    }
 }
 
 /// Returns the volume for a client agent's data on its node. The path contains the node's name, because some nodes
@@ -227,9 +239,7 @@ fn pod(names: &Names, spec: &ConsulClusterSpec, component: &str, container: &Val
             json!({"name": "tls", "mountPath": TLS_FOLDER, "readOnly": true}),
         );
     }
-    if !spec.image.pull_secrets.is_empty() {
-        pod["imagePullSecrets"] = spec.image.pull_secrets.iter().map(|name| json!({"name": name})).collect();
-    }
+    add_pull_secrets(&mut pod, spec);
     pod
 }
 
@@ -257,7 +267,8 @@ fn anti_affinity(names: &Names, spread: Spread) -> Option<Value> {
     Some(json!({"podAntiAffinity": rule}))
 }
 
-fn push(list: &mut Value, item: Value) {
+/// Appends an item to a JSON array.
+pub fn push(list: &mut Value, item: Value) {
     if let Value::Array(items) = list {
         items.push(item);
     }

@@ -3,7 +3,7 @@
 use operator_api::{ConsulClusterSpec, HttpMode};
 use serde_json::{Value, json};
 
-use crate::cluster::names::{Names, PORT_DNS, PORT_HTTP, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN};
+use crate::cluster::names::{Names, PORT_DNS, PORT_GRPC, PORT_HTTP, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN};
 
 /// Returns the headless Service. It includes server pods that are not ready, because servers need each other to become
 /// ready.
@@ -49,7 +49,11 @@ pub fn http(names: &Names, spec: &ConsulClusterSpec) -> Value {
 /// Returns the Service that routes only to the client agent on the caller's node.
 pub fn agent(names: &Names, spec: &ConsulClusterSpec) -> Value {
     let mut ports = http_ports(spec);
-    ports.extend([port("dns", PORT_DNS, PORT_DNS, "UDP"), port("dns-tcp", PORT_DNS, PORT_DNS, "TCP")]);
+    ports.extend([
+        port("grpc", PORT_GRPC, PORT_GRPC, "TCP"),
+        port("dns", PORT_DNS, PORT_DNS, "UDP"),
+        port("dns-tcp", PORT_DNS, PORT_DNS, "TCP"),
+    ]);
     service(
         names,
         &names.agent_service(),

@@ -1,0 +1,154 @@
+//! `consul connect node-proxy`: connects all pods of a Kubernetes node with the service mesh.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use client::Client;
+use node_proxy::helper::{Plaintext, Plugin};
+use node_proxy::plugin::install::Directories;
+use proxy::login::Login;
+use tokio::net::TcpListener;
+use tokio::sync::Notify;
+
+use super::proxy::{GRACE, start};
+use crate::command::{Command, Failure, Outcome, Run, Shared};
+use crate::connect::agent;
+use crate::flags::{Flag, Parsed, Takes};
+
+/// Socket between the proxy and its helper.
+const SOCKET: &str = "/run/concord/helper.sock";
+
+/// The row.
+pub const COMMAND: Command = Command {
+    name: "connect node-proxy",
+    synopsis: "Connects the pods of a Kubernetes node with the service mesh",
+    usage: "[options]",
+    about: "Runs on each node of a ConsulCluster with spec.mesh.enabled. It sends the TCP connections between pods of \
+            the mesh through mutual TLS, and enforces intentions. The pods need no changes.\n\nThe operator starts it, \
+            together with a privileged helper, which creates sockets for it in the network namespaces of the \
+            pods:\n\n    $ consul connect node-proxy -helper\n    $ consul connect node-proxy -node $NODE_NAME",
+    flags: &[
+        Flag::new(
+            "bearer-token-file",
+            Takes::Text("path"),
+            "File with the credential for -login-method, such as the token of a ServiceAccount.",
+        ),
+        Flag::new(
+            "cluster",
+            Takes::Text("string"),
+            "With -helper: ConsulCluster to which the proxy belongs, as NAMESPACE/NAME. Its own pods start without the mesh.",
+        ),
+        Flag::new(
+            "cni-bin-dir",
+            Takes::Text("path"),
+            "With -helper: directory for the programs of network plugins. If it is set, pods of the mesh start only when the \
+             proxy serves them.",
+        ),
+        Flag::new(
+            "cni-net-dir",
+            Takes::Text("path"),
+            "With -cni-bin-dir: directory with the configuration of network plugins.",
+        ),
+        Flag::new(
+            "cni-socket",
+            Takes::Text("path"),
+            "With -cni-bin-dir: socket for requests of the network plugin. Defaults to /run/concord-mesh/plugin.sock.",
+        ),
+        Flag::new("helper", Takes::Bool, "Run the helper. It needs root and the process IDs of the node."),
+        Flag::new("log-json", Takes::Bool, "Log in JSON format."),
+        Flag::new("log-level", Takes::Text("string"), "Log level. Defaults to INFO."),
+        Flag::new(
+            "login-method",
+            Takes::Text("string"),
+            "Auth method with which the proxy gets its token. Needs -bearer-token-file.",
+        ),
+        Flag::new("metrics-addr", Takes::Text("address"), "Address that answers HTTP requests for metrics."),
+        Flag::new("node", Takes::Text("string"), "Name of the Kubernetes node."),
+        Flag::new(
+            "node-address",
+            Takes::Text("address"),
+            "With -helper: address of the node, which its kubelet uses for probes. If it is set, connections from outside of \
+             the mesh are counted.",
+        ),
+        Flag::new(
+            "refuse-plaintext",
+            Takes::Bool,
+            "With -node-address: refuse connections from outside of the mesh, except those from the node.",
+        ),
+        Flag::new(
+            "socket",
+            Takes::Text("path"),
+            "Socket between the proxy and its helper. Defaults to /run/concord/helper.sock.",
+        ),
+    ],
+    shared: Shared::HttpAndServer,
+    run: Run::Once(run),
+};
+
+fn run(parsed: &Parsed) -> Outcome {
+    let socket = PathBuf::from(parsed.text("socket").unwrap_or(SOCKET));
+    if parsed.is_set("helper") {
+        let (plaintext, plugin) = (plaintext(parsed)?, plugin(parsed)?);
+        return start(parsed, async move |stop| {
+            // A separate thread, which ends with the program.
+            let serving = tokio::task::spawn_blocking(move || node_proxy::helper::serve(&socket, plaintext, plugin));
+            match stop.run_until_cancelled(serving).await {
+                Some(Ok(Err(error))) => Err(format!("cannot serve the proxy: {error}")),
+                Some(Err(error)) => Err(error.to_string()),
+                Some(Ok(Ok(()))) | None => Ok(()),
+            }
+        });
+    }
+    let node = parsed.text("node").ok_or_else(|| Failure::new("name the Kubernetes node with -node"))?.to_owned();
+    let (client, metrics_address) = (agent(parsed)?, parsed.text("metrics-addr").map(str::to_owned));
+    let login = login(parsed, &client)?;
+    start(parsed, async move |stop| {
+        let (metrics, ready) = (Arc::default(), Arc::new(Notify::new()));
+        if let Some(address) = metrics_address {
+            let socket = TcpListener::bind(&address).await;
+            let socket = socket.map_err(|error| format!("cannot listen on {address}: {error}"))?;
+            let (metrics, ready, stop) = (Arc::clone(&metrics), Arc::clone(&ready), stop.clone());
+            // Kubernetes stops the proxy that this one replaces as soon as it gets an answer.
+            tokio::spawn(async move {
+                ready.notified().await;
+                proxy::metrics::serve(metrics, socket, stop).await;
+            });
+        }
+        let run = async |client| node_proxy::run(client, &node, &socket, metrics, ready, (stop.clone(), GRACE)).await;
+        match login {
+            Some(login) => drop(Box::pin(login.run(&stop, run)).await),
+            None => run(client).await,
+        }
+        Ok(())
+    })
+}
+
+/// Returns the network plugin to install, if the flags ask for one.
+fn plugin(parsed: &Parsed) -> Result<Option<Plugin>, Failure> {
+    let Some(programs) = parsed.text("cni-bin-dir") else { return Ok(None) };
+    let configuration =
+        parsed.text("cni-net-dir").ok_or_else(|| Failure::new("-cni-bin-dir also needs -cni-net-dir"))?;
+    Ok(Some(Plugin {
+        directories: Directories { programs: programs.into(), configuration: configuration.into() },
+        socket: parsed.text("cni-socket").unwrap_or(node_proxy::plugin::SOCKET).into(),
+        cluster: parsed.text("cluster").unwrap_or_default().to_owned(),
+    }))
+}
+
+fn plaintext(parsed: &Parsed) -> Result<Option<Plaintext>, Failure> {
+    let is_refused = parsed.is_set("refuse-plaintext");
+    let Some(address) = parsed.text("node-address") else {
+        return if is_refused { Err(Failure::new("-refuse-plaintext also needs -node-address")) } else { Ok(None) };
+    };
+    let node = address.parse();
+    let node = node.map_err(|_| Failure::new(format!("-node-address: {address:?} is not an IPv4 address")))?;
+    Ok(Some(Plaintext { node, is_refused }))
+}
+
+fn login(parsed: &Parsed, client: &Client) -> Result<Option<Login>, Failure> {
+    match (parsed.text("login-method"), parsed.text("bearer-token-file")) {
+        (Some(method), Some(file)) => Ok(Some(Login::new(client.clone(), method, file))),
+        (None, None) => Ok(None),
+        _ => Err(Failure::new("-login-method and -bearer-token-file must be given together")),
+    }
+}

@@ -1,0 +1,107 @@
+//! Text output of the plug-in. Pure functions.
+
+use kube::ResourceExt;
+use model::{RaftConfiguration, RaftServer};
+use operator_api::ConsulCluster;
+
+/// Formats a cluster with its servers and problems.
+pub fn status(cluster: &ConsulCluster) -> String {
+    let status = cluster.status.clone().unwrap_or_default();
+    let mut text = String::new();
+    let mut line = |name: &str, value: &str| {
+        if !value.is_empty() {
+            text.push_str(&format!("{name:<10}{value}\n"));
+        }
+    };
+    line("Cluster", &format!("{}/{}", cluster.namespace().unwrap_or_default(), cluster.name_any()));
+    line("Phase", if status.phase.is_empty() { "the operator has not reconciled it yet" } else { &status.phase });
+    line("Version", &status.version);
+    line("Servers", &status.servers_ready);
+    line("Clients", &status.clients_ready);
+    line("Leader", status.leader.as_deref().unwrap_or("none"));
+    line("HTTP", &status.endpoints.http);
+    line("DNS", status.endpoints.dns.as_deref().unwrap_or_default());
+    if !status.servers.is_empty() {
+        let yes = |is_so: bool| if is_so { "yes" } else { "no" }.to_owned();
+        let row = |server: &operator_api::ServerStatus| {
+            [&server.name, &server.address, &yes(server.ready), &yes(server.voter), &yes(server.leader)]
+                .map(Clone::clone)
+        };
+        text.push('\n');
+        text.push_str(&table(["SERVER", "ADDRESS", "READY", "VOTES", "LEADS"], status.servers.iter().map(row)));
+    }
+    // These conditions indicate a problem when they are true; all others when they are false.
+    const TROUBLE: &[&str] = &["Stalled", "Degraded", "QuorumLost", "ClusterIDMismatch", "Reconciling", "Updating"];
+    let is_bad = |it: &&operator_api::Condition| (it.status == "True") == TROUBLE.contains(&it.type_.as_str());
+    let odd: Vec<_> = status.conditions.iter().filter(is_bad).collect();
+    if !odd.is_empty() {
+        let row = |it: &&operator_api::Condition| {
+            [it.type_.clone(), it.status.clone(), it.reason.clone(), it.message.clone()]
+        };
+        text.push('\n');
+        text.push_str(&table(["CONDITION", "STATE", "REASON", "MESSAGE"], odd.iter().map(row)));
+    }
+    text
+}
+
+/// Formats the Raft configuration.
+pub fn peers(raft: &RaftConfiguration) -> String {
+    let row = |server: &RaftServer| {
+        let state = if server.leader { "leader" } else { "follower" };
+        [server.node.clone(), server.id.to_string(), state.to_owned(), server.voter.to_string()]
+    };
+    table(["NODE", "ID", "STATE", "VOTER"], raft.servers.iter().map(row))
+}
+
+/// Formats a table with columns as wide as their widest cell.
+pub(crate) fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let rows: Vec<[String; N]> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();
+    let widths: Vec<usize> = (0..N).map(width).collect();
+    let line = |row: &[String; N]| {
+        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
+        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
+    };
+    rows.iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_with_an_unhealthy_server() {
+        let cluster = serde_json::json!({
+            "apiVersion": "concord.dev/v1alpha1", "kind": "ConsulCluster",
+            "metadata": {"name": "main", "namespace": "prod"}, "spec": {},
+            "status": {
+                "phase": "Degraded", "version": "0.1.0", "serversReady": "1/2", "leader": "main-server-0",
+                "servers": [
+                    {"name": "main-server-0", "address": "10.0.0.1", "ready": true, "voter": true, "leader": true},
+                    {"name": "main-server-1", "address": "10.0.0.2"},
+                ],
+                "conditions": [
+                    {"type": "Ready", "status": "False", "reason": "ServersNotReady", "message": "1/2 ready"},
+                    {"type": "Available", "status": "True", "reason": "LeaderElected", "message": "fine"},
+                    {"type": "Stalled", "status": "False", "reason": "NoProblem", "message": "fine"},
+                ],
+            },
+        });
+        let shown = status(&serde_json::from_value(cluster).expect("a cluster"));
+        let expected = "\
+Cluster   prod/main
+Phase     Degraded
+Version   0.1.0
+Servers   1/2
+Leader    main-server-0
+
+SERVER         ADDRESS   READY  VOTES  LEADS
+main-server-0  10.0.0.1  yes    yes    yes
+main-server-1  10.0.0.2  no     no     no
+
+CONDITION  STATE  REASON           MESSAGE
+Ready      False  ServersNotReady  1/2 ready
+";
+        assert_eq!(shown, expected);
+    }
+}

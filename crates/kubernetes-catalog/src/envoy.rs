@@ -1,0 +1,146 @@
+//! Pods that run Envoy as a sidecar container, and their annotations.
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use serde_json::{Value as Json, json};
+
+/// Annotations that ask for Envoy, with their values; the second one is that of consul-k8s.
+pub const REQUESTS: [(&str, &str); 2] =
+    [("concord.dev/proxy", "envoy"), ("consul.hashicorp.com/connect-inject", "true")];
+/// Annotation of pods in which Envoy runs. The operator adds it together with the containers.
+pub const RUNS_ENVOY: (&str, &str) = ("concord.dev/proxy-status", "envoy");
+/// Annotation with services that the pod reaches through local ports.
+pub const UPSTREAMS: &str = "consul.hashicorp.com/connect-service-upstreams";
+/// Annotation with the number or name of the container port that callers in the mesh reach.
+pub const SERVICE_PORT: &str = "consul.hashicorp.com/connect-service-port";
+/// Port of Envoy for connections of other proxies.
+pub const PORT: u16 = 20_000;
+
+/// A service that a pod reaches through a local port.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Upstream {
+    /// `service` or `prepared_query`.
+    pub kind: String,
+    /// Name of the service or query.
+    pub name: String,
+    /// Datacenter; empty for that of the pod.
+    pub datacenter: String,
+    /// Port on 127.0.0.1.
+    pub port: i64,
+}
+
+impl Upstream {
+    /// Returns the upstream in the format of a proxy's registration.
+    pub(crate) fn json(&self) -> Json {
+        json!({
+            "DestinationType": self.kind, "DestinationName": self.name, "Datacenter": self.datacenter,
+            "LocalBindPort": self.port,
+        })
+    }
+
+    pub(crate) fn of(json: &Json) -> Self {
+        let text = |name: &str| json[name].as_str().unwrap_or_default().to_owned();
+        let port = json["LocalBindPort"].as_i64().unwrap_or_default();
+        Self { kind: text("DestinationType"), name: text("DestinationName"), datacenter: text("Datacenter"), port }
+    }
+}
+
+/// Returns whether Envoy runs in the pod.
+#[must_use]
+pub fn runs_envoy(pod: &Pod) -> bool {
+    pod.annotations().get(RUNS_ENVOY.0).is_some_and(|status| status == RUNS_ENVOY.1)
+}
+
+/// Returns the upstreams in the pod's annotation, such as `api:1234, db:5432:dc2, prepared_query:near:9000`.
+///
+/// # Errors
+/// When the annotation has another form; the text names it.
+pub fn upstreams(pod: &Pod) -> Result<Vec<Upstream>, String> {
+    let Some(text) = pod.annotations().get(UPSTREAMS) else { return Ok(Vec::new()) };
+    let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+    let read = |entry: &str| {
+        upstream(entry).ok_or_else(|| {
+            format!(
+                "annotation {UPSTREAMS}: {entry:?} is not of the form SERVICE:PORT, SERVICE:PORT:DATACENTER or \
+                 prepared_query:NAME:PORT"
+            )
+        })
+    };
+    entries.map(read).collect()
+}
+
+fn upstream(entry: &str) -> Option<Upstream> {
+    let parts: Vec<&str> = entry.split(':').map(str::trim).collect();
+    let (kind, name, port, datacenter) = match parts.as_slice() {
+        ["prepared_query", name, port] => ("prepared_query", name, port, ""),
+        [name, port] => ("service", name, port, ""),
+        [name, port, datacenter] if !datacenter.is_empty() => ("service", name, port, *datacenter),
+        _ => return None,
+    };
+    // A dot belongs to the other form of consul-k8s, with partitions and peers: NAME.svc.PEER.peer.
+    let is_name =
+        !name.is_empty() && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter));
+    let port = port.parse::<u16>().ok().filter(|port| *port > 0 && is_name)?;
+    Some(Upstream {
+        kind: kind.to_owned(),
+        name: (*name).to_owned(),
+        datacenter: datacenter.to_owned(),
+        port: port.into(),
+    })
+}
+
+/// Returns the container port that the pod's annotation names; `None` without the annotation.
+///
+/// # Errors
+/// When the annotation names no port of the pod; the text says so.
+pub fn service_port(pod: &Pod) -> Result<Option<i32>, String> {
+    let Some(text) = pod.annotations().get(SERVICE_PORT).map(|text| text.trim()) else { return Ok(None) };
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
+    let named = ports.find(|port| port.name.as_deref() == Some(text)).map(|port| port.container_port);
+    let number = || text.parse::<u16>().ok().filter(|port| *port > 0).map(i32::from);
+    let port = named.or_else(number);
+    port.map(Some)
+        .ok_or_else(|| format!("annotation {SERVICE_PORT}: {text:?} is neither a number nor the name of a port"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pod(annotation: &str, value: &str) -> Pod {
+        let ports = json!([{"name": "web", "containerPort": 8080}, {"name": "admin", "containerPort": 9000}]);
+        let object = json!({
+            "metadata": {"annotations": {annotation: value}}, "spec": {"containers": [{"name": "c", "ports": ports}]},
+        });
+        serde_json::from_value(object).expect("a Pod")
+    }
+
+    #[test]
+    fn upstreams_have_the_form_of_consul_k8s() {
+        let upstream = |kind: &str, name: &str, datacenter: &str, port| {
+            let (kind, name, datacenter) = (kind.to_owned(), name.to_owned(), datacenter.to_owned());
+            Upstream { kind, name, datacenter, port }
+        };
+        assert_eq!(
+            upstreams(&pod(UPSTREAMS, "api:1234, db:5432:dc2,prepared_query:near:9000")),
+            Ok(vec![
+                upstream("service", "api", "", 1234),
+                upstream("service", "db", "dc2", 5432),
+                upstream("prepared_query", "near", "", 9000)
+            ])
+        );
+        assert_eq!(upstreams(&pod("other", "")), Ok(Vec::new()));
+        for wrong in ["api", "api:http", "api:0", "api:1:", ":1", "api.svc:1234", "a:1:b:c"] {
+            assert!(upstreams(&pod(UPSTREAMS, wrong)).is_err_and(|error| error.contains(wrong)), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn the_port_is_a_number_or_a_name() {
+        assert_eq!(service_port(&pod(SERVICE_PORT, "admin")), Ok(Some(9000)));
+        assert_eq!(service_port(&pod(SERVICE_PORT, "7000")), Ok(Some(7000)));
+        assert_eq!(service_port(&pod("other", "")), Ok(None));
+        assert!(service_port(&pod(SERVICE_PORT, "grpc")).is_err());
+    }
+}

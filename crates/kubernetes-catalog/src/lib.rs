@@ -1,0 +1,216 @@
+//! Kubernetes Services and pods as instances in Consul's catalog, and the changes to apply. Pure functions.
+
+pub mod envoy;
+pub mod node_access;
+pub mod pods;
+pub mod services;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{CONNECT_PROXY, Deregistration, HealthCheck, NodeService, Registration, Status, TextMap};
+use serde_json::json;
+
+use envoy::Upstream;
+
+/// Metadata key of an instance with its owner. Instances with another owner or none are never changed.
+pub const OWNER: &str = "concord-owner";
+
+/// An instance in the catalog.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Instance {
+    /// Name of the service.
+    pub name: String,
+    /// Address of the pod.
+    pub address: String,
+    /// Port of the pod.
+    pub port: i64,
+    /// Tags.
+    pub tags: Vec<String>,
+    /// Metadata, including the owner.
+    pub meta: TextMap,
+    /// The endpoint receives requests.
+    pub ready: bool,
+    /// Set if the instance is the proxy of another one.
+    pub proxy_for: Option<ProxyFor>,
+}
+
+/// Instance that a proxy represents.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProxyFor {
+    /// Name of the service.
+    pub service: String,
+    /// ID of the instance.
+    pub id: String,
+    /// Address at which the proxy reaches the instance.
+    pub address: String,
+    /// Port of the instance; 0 for none.
+    pub port: i64,
+    /// Services that the instance reaches through local ports.
+    pub upstreams: Vec<Upstream>,
+}
+
+/// Instances by ID.
+pub type Instances = BTreeMap<String, Instance>;
+
+/// A change to the catalog.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Step {
+    /// Register or update an instance.
+    Register(String, Box<Instance>),
+    /// Deregister an instance.
+    Deregister(String),
+}
+
+/// Returns the instances of an owner on the node, and the IDs of other instances there.
+pub fn present(services: &[&NodeService], checks: &[HealthCheck], owner: &str) -> (Instances, BTreeSet<String>) {
+    let (mut ours, mut others) = (Instances::new(), BTreeSet::new());
+    for service in services {
+        let id = service.id.to_string();
+        let meta = service.meta.clone().unwrap_or_default();
+        if meta.get(OWNER).map(String::as_str) != Some(owner) {
+            others.insert(id);
+            continue;
+        }
+        let check = checks.iter().find(|check| *check.check_id == *check_id(&id));
+        let instance = Instance {
+            name: service.service.to_string(),
+            address: service.address.clone(),
+            port: service.port,
+            tags: service.tags.clone(),
+            meta,
+            proxy_for: proxy_for(service),
+            // An instance without its check must be registered again.
+            ready: check.is_some_and(|check| check.status == Status::Passing.as_str()),
+        };
+        if check.is_some() {
+            ours.insert(id, instance);
+        } else {
+            ours.insert(id, Instance { name: String::new(), ..instance });
+        }
+    }
+    (ours, others)
+}
+
+/// Returns the changes from the present to the wanted instances. Registrations come first, so that a service that moves
+/// always has instances.
+pub fn plan(wanted: &Instances, present: &Instances, others: &BTreeSet<String>) -> Vec<Step> {
+    let changed = wanted.iter().filter(|(id, instance)| !others.contains(*id) && present.get(*id) != Some(*instance));
+    let mut steps: Vec<Step> =
+        changed.map(|(id, instance)| Step::Register(id.clone(), Box::new(instance.clone()))).collect();
+    steps.extend(present.keys().filter(|id| !wanted.contains_key(*id)).cloned().map(Step::Deregister));
+    steps
+}
+
+fn check_id(id: &str) -> String {
+    format!("{id}/kubernetes-readiness")
+}
+
+/// Returns the fields that only proxies have.
+fn proxy(instance: &Instance) -> NodeService {
+    let Some(ProxyFor { service, id, address, port, upstreams }) = &instance.proxy_for else {
+        return NodeService::default();
+    };
+    let mut proxy = json!({
+        "DestinationServiceName": service, "DestinationServiceID": id,
+        "LocalServiceAddress": address, "LocalServicePort": port,
+    });
+    if !upstreams.is_empty() {
+        proxy["Upstreams"] = upstreams.iter().map(Upstream::json).collect();
+    }
+    NodeService { kind: CONNECT_PROXY.into(), proxy, ..NodeService::default() }
+}
+
+fn proxy_for(service: &NodeService) -> Option<ProxyFor> {
+    let text = |name: &str| service.proxy[name].as_str().unwrap_or_default().to_owned();
+    (service.kind == CONNECT_PROXY).then(|| ProxyFor {
+        service: text("DestinationServiceName"),
+        id: text("DestinationServiceID"),
+        address: text("LocalServiceAddress"),
+        port: service.proxy["LocalServicePort"].as_i64().unwrap_or_default(),
+        upstreams: service.proxy["Upstreams"].as_array().into_iter().flatten().map(Upstream::of).collect(),
+    })
+}
+
+/// Returns the request for registering an instance on a node.
+pub fn registration(node: &str, id: &str, instance: &Instance) -> Registration {
+    let status = if instance.ready { Status::Passing } else { Status::Critical };
+    let output = if instance.ready { "Kubernetes: ready" } else { "Kubernetes: not ready" };
+    let node_meta = [("external-node", "true"), ("external-probe", "false")];
+    Registration {
+        node: node.into(),
+        // Consul requires a node address; each instance has its own address.
+        address: "127.0.0.1".to_owned(),
+        node_meta: Some(node_meta.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()),
+        service: Some(NodeService {
+            id: id.into(),
+            service: instance.name.as_str().into(),
+            tags: instance.tags.clone(),
+            address: instance.address.clone(),
+            port: instance.port,
+            meta: Some(instance.meta.clone()),
+            ..proxy(instance)
+        }),
+        check: Some(HealthCheck {
+            node: node.into(),
+            check_id: check_id(id).as_str().into(),
+            name: "Kubernetes readiness".to_owned(),
+            status: status.as_str().to_owned(),
+            output: output.to_owned(),
+            service_id: id.into(),
+            service_name: instance.name.as_str().into(),
+            ..HealthCheck::default()
+        }),
+        ..Registration::default()
+    }
+}
+
+/// Returns the request for deregistering an instance and its check.
+pub fn deregistration(node: &str, id: &str) -> Deregistration {
+    Deregistration { node: node.into(), service_id: id.into(), ..Deregistration::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn instances() -> impl Strategy<Value = Instances> {
+        let instance = (0_u8..2, any::<bool>()).prop_map(|(port, ready)| Instance {
+            name: "web".to_owned(),
+            address: "10.0.0.1".to_owned(),
+            port: port.into(),
+            tags: Vec::new(),
+            meta: [(OWNER.to_owned(), "o".to_owned())].into(),
+            ready,
+            proxy_for: None,
+        });
+        proptest::collection::btree_map("[a-f]", instance, 0..6)
+    }
+
+    proptest! {
+        /// Checks that the changes lead to the wanted instances, do not affect instances of others, and that none
+        /// remain afterwards.
+        #[test]
+        fn the_changes_lead_to_the_wanted_instances(
+            wanted in instances(),
+            present in instances(),
+            others in proptest::collection::btree_set("[a-f]", 0..3),
+        ) {
+            let present: Instances = present.into_iter().filter(|(id, _)| !others.contains(id)).collect();
+            let mut now = present.clone();
+            for step in plan(&wanted, &present, &others) {
+                match step {
+                    Step::Register(id, instance) => {
+                        prop_assert!(!others.contains(&id));
+                        now.insert(id, *instance);
+                    }
+                    Step::Deregister(id) => prop_assert!(now.remove(&id).is_some()),
+                }
+            }
+            prop_assert!(plan(&wanted, &now, &others).is_empty());
+            let reached: Instances = wanted.into_iter().filter(|(id, _)| !others.contains(id)).collect();
+            prop_assert_eq!(now, reached);
+        }
+    }
+}

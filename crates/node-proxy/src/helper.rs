@@ -1,0 +1,281 @@
+//! The privileged part of the node proxy: creates sockets and redirections in the network namespaces of pods, and passes the
+//! sockets to the proxy. It reads nothing from the network.
+//!
+//! It needs the process IDs of the node and the capabilities `NET_ADMIN`, `SYS_ADMIN` and `SYS_PTRACE`.
+
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use model::mesh_pod;
+use nix::sched::{CloneFlags, setns};
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, accept_with, bind, listen, socket_with};
+use socket2::{Domain, Protocol, Socket, Type};
+
+use crate::limits::{MARK, OUTBOUND_PORT};
+use crate::netfilter;
+use crate::plugin::install::{Directories, Installation, remove};
+use crate::plugin::{self, Settings};
+use crate::sockets::{DONE, Task, receive, send};
+
+/// Connections that wait to be accepted by the proxy.
+const BACKLOG: i32 = 1024;
+/// State of a listening socket in `/proc/net/tcp`.
+const LISTENING: &str = "0A";
+
+/// Connections to pods from outside of the mesh. They are counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Plaintext {
+    /// Address of the node. Connections from there, such as kubelet probes, are neither counted nor refused.
+    pub node: Ipv4Addr,
+    /// Refuse them.
+    pub is_refused: bool,
+}
+
+/// Network plugin that the helper installs.
+pub struct Plugin {
+    /// Directories of the node.
+    pub directories: Directories,
+    /// Socket on which the proxy answers the plugin, in a directory of the node.
+    pub socket: PathBuf,
+    /// The `ConsulCluster` to which the proxy belongs, as `NAMESPACE/NAME`.
+    pub cluster: String,
+}
+
+/// State of the helper.
+struct Helper {
+    namespaces: Mutex<HashMap<String, File>>,
+    plaintext: Option<Plaintext>,
+    plugin: Option<(Plugin, Installation)>,
+}
+
+/// Serves proxies on a Unix socket. Never returns unless it fails. Without `plaintext`, connections from outside of the mesh are not
+/// counted. Without `plugin`, pods join the mesh after their start.
+///
+/// # Errors
+/// When the socket cannot be used.
+pub fn serve(path: &Path, plaintext: Option<Plaintext>, plugin: Option<Plugin>) -> io::Result<()> {
+    // The proxy runs as another user. Only the containers of its pod see the file.
+    let socket = listen_at(path, 0o666)?;
+    tracing::info!(target: "agent::proxy", path = %path.display(), "waiting for the proxy");
+    let install = |plugin: Plugin| {
+        let installation = Installation::new(plugin.directories.clone());
+        (plugin, installation)
+    };
+    let helper = Arc::new(Helper { namespaces: Mutex::default(), plaintext, plugin: plugin.map(install) });
+    loop {
+        let connection = accept_with(&socket, SocketFlags::CLOEXEC)?;
+        let helper = Arc::clone(&helper);
+        // The thread enters the namespaces, so that the others are not affected.
+        std::thread::spawn(move || {
+            while let Ok((request, received)) = receive(&connection) {
+                if request.is_empty() {
+                    return;
+                }
+                let sent = match helper.handle(&request, received) {
+                    Ok((text, sockets)) => send(&connection, format!("{DONE}{text}").as_bytes(), &sockets),
+                    Err(error) => send(&connection, error.to_string().as_bytes(), &[]),
+                };
+                if sent.is_err() {
+                    return;
+                }
+            }
+        });
+    }
+}
+
+/// Listens on a Unix socket. Replaces that of an earlier process.
+fn listen_at(path: &Path, permissions: u32) -> io::Result<OwnedFd> {
+    remove(path)?;
+    let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
+    bind(&socket, &SocketAddrUnix::new(path)?)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(permissions))?;
+    listen(&socket, BACKLOG)?;
+    Ok(socket)
+}
+
+impl Helper {
+    /// Carries out a task. Returns text and sockets for the proxy.
+    fn handle(&self, request: &str, mut received: Vec<OwnedFd>) -> io::Result<(String, Vec<OwnedFd>)> {
+        let task = Task::parse(request).ok_or_else(|| io::Error::other("unknown request"))?;
+        let sockets = match task {
+            Task::Join(pod) => {
+                self.enter(pod)?;
+                let outgoing = listener(Ipv4Addr::LOCALHOST, OUTBOUND_PORT)?;
+                let incoming = listener(Ipv4Addr::UNSPECIFIED, mesh_pod::PORT)?;
+                match self.plaintext {
+                    None => netfilter::redirect()?,
+                    // Depending on the network plugin, the node uses its own address or that of the gateway.
+                    Some(Plaintext { node, is_refused }) => {
+                        netfilter::redirect_and_count(&[gateways()?, vec![node]].concat(), is_refused)?;
+                    }
+                }
+                vec![outgoing, incoming]
+            }
+            Task::Connect(pod) => {
+                self.enter(pod)?;
+                let socket = Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
+                socket.set_mark(MARK)?;
+                vec![socket.into()]
+            }
+            Task::Leave(pod) => {
+                self.enter(pod)?;
+                // Another proxy may have taken over during an update. Without a listener, the pod has not joined.
+                if listeners_at(OUTBOUND_PORT)? == 1 {
+                    netfilter::remove()?;
+                }
+                self.namespaces().remove(pod);
+                Vec::new()
+            }
+            Task::Outside(pod) => {
+                self.enter(pod)?;
+                let callers = netfilter::outside()?.into_iter().map(|(address, count)| format!("{address}={count}"));
+                return Ok((callers.collect::<Vec<_>>().join(","), Vec::new()));
+            }
+            Task::Enter(pod) => {
+                let namespace = received.pop().ok_or_else(|| io::Error::other("the namespace is missing"))?;
+                self.namespaces().insert(pod.to_owned(), namespace.into());
+                Vec::new()
+            }
+            Task::Listen => {
+                let Some((plugin, _)) = &self.plugin else { return Ok(Default::default()) };
+                let listener = listen_at(&plugin.socket, 0o600)?;
+                return Ok((fs::metadata(&plugin.socket)?.ino().to_string(), vec![listener]));
+            }
+            Task::Install(listener, namespaces) => {
+                if let Some((plugin, installation)) = self.plugin_of(listener) {
+                    plugin.note_proxy()?;
+                    installation.set(&plugin.settings(&namespaces))?;
+                }
+                Vec::new()
+            }
+            Task::Uninstall(listener) => {
+                if let Some((plugin, installation)) = self.plugin_of(listener) {
+                    installation.set(&Settings::default())?;
+                    remove(&plugin.socket)?;
+                }
+                Vec::new()
+            }
+        };
+        Ok((String::new(), sockets))
+    }
+
+    /// Returns the network plugin while it uses this listener. During an update, or with several clusters, another one replaces it.
+    fn plugin_of(&self, listener: u64) -> Option<&(Plugin, Installation)> {
+        let is_current =
+            |plugin: &Plugin| fs::metadata(&plugin.socket).is_ok_and(|metadata| metadata.ino() == listener);
+        self.plugin.as_ref().filter(|(plugin, _)| is_current(plugin))
+    }
+
+    /// Returns the known network namespaces by the UID of their pod.
+    fn namespaces(&self) -> MutexGuard<'_, HashMap<String, File>> {
+        self.namespaces.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Enters the network namespace of a pod with this thread.
+    fn enter(&self, pod: &str) -> io::Result<()> {
+        let mut known = self.namespaces();
+        if !known.contains_key(pod) {
+            let namespace = find(pod)?.ok_or_else(|| io::Error::other("no process of the pod runs on this node"))?;
+            known.insert(pod.to_owned(), namespace);
+        }
+        setns(&known[pod], CloneFlags::CLONE_NEWNET)?;
+        Ok(())
+    }
+}
+
+impl Plugin {
+    fn settings(&self, namespaces: &[&str]) -> Settings {
+        Settings {
+            name: plugin::NAME.to_owned(),
+            socket: self.socket.to_string_lossy().into_owned(),
+            namespaces: namespaces.iter().map(|name| (*name).to_owned()).collect(),
+            cluster: self.cluster.clone(),
+        }
+    }
+
+    /// Notes that a proxy runs. The plugin reads this time.
+    fn note_proxy(&self) -> io::Result<()> {
+        let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
+        Ok(utimensat(CWD, &self.socket, &Timestamps { last_access: now, last_modification: now }, AtFlags::empty())?)
+    }
+}
+
+/// Opens the network namespace of a pod: that of a process whose cgroup has its UID. With systemd, the UID has underscores.
+fn find(pod: &str) -> io::Result<Option<File>> {
+    let names = [format!("pod{pod}"), format!("pod{}", pod.replace('-', "_"))];
+    for entry in fs::read_dir("/proc")?.flatten() {
+        let process = entry.path();
+        // Other entries have no cgroup. Processes that have ended have no namespace, but are listed until their parent looks.
+        let Ok(cgroup) = fs::read_to_string(process.join("cgroup")) else { continue };
+        if names.iter().any(|name| cgroup.contains(name))
+            && let Ok(namespace) = File::open(process.join("ns/net"))
+        {
+            return Ok(Some(namespace));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the gateways of the default routes in the namespace of this thread.
+fn gateways() -> io::Result<Vec<Ipv4Addr>> {
+    Ok(gateways_in(&fs::read_to_string("/proc/thread-self/net/route")?))
+}
+
+/// Reads the kernel's table of routes: interface, destination and gateway, as hexadecimal numbers in the byte order of the machine.
+fn gateways_in(routes: &str) -> Vec<Ipv4Addr> {
+    let gateway = |line: &str| {
+        let mut fields = line.split_whitespace().skip(1);
+        let is_default = fields.next()? == "00000000";
+        let gateway = u32::from_str_radix(fields.next()?, 16).ok()?;
+        (is_default && gateway != 0).then(|| Ipv4Addr::from(gateway.to_ne_bytes()))
+    };
+    routes.lines().filter_map(gateway).collect()
+}
+
+/// Listens in the namespace of this thread. A new proxy can listen before the old one has stopped.
+fn listener(address: Ipv4Addr, port: u16) -> io::Result<OwnedFd> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
+    socket.set_reuse_address(true)?;
+    socket.set_reuse_port(true)?;
+    let address = std::net::SocketAddrV4::new(address, port);
+    socket
+        .bind(&address.into())
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address} in the pod: {error}")))?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}
+
+/// Counts the sockets that listen on a port in the namespace of this thread.
+fn listeners_at(port: u16) -> io::Result<usize> {
+    let sockets = fs::read_to_string("/proc/thread-self/net/tcp")?;
+    let suffix = format!(":{port:04X}");
+    let listens = |line: &&str| {
+        let mut fields = line.split_whitespace().skip(1);
+        fields.next().is_some_and(|local| local.ends_with(&suffix)) && fields.nth(1) == Some(LISTENING)
+    };
+    Ok(sockets.lines().filter(listens).count())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_gateways_are_those_of_default_routes() {
+        let [first, second] =
+            [[10, 244, 1, 1], [169, 254, 1, 1]].map(|bytes| (Ipv4Addr::from(bytes), u32::from_ne_bytes(bytes)));
+        let routes = format!(
+            "Iface\tDestination\tGateway\tFlags\neth0\t00000000\t{:08X}\t0003\neth0\t0001F40A\t00000000\t0001\n\
+             eth0\t0000F40A\t{:08X}\t0003\neth1\t00000000\t{:08X}\t0003\n",
+            first.1, first.1, second.1
+        );
+        assert_eq!(gateways_in(&routes), [first.0, second.0]);
+    }
+}

@@ -1,0 +1,144 @@
+//! Node proxy: connects all pods of a Kubernetes node with the service mesh, without a container in any pod.
+//!
+//! A pod's new TCP connections are redirected to this proxy, which sends those to other pods of the mesh through mutual TLS and
+//! leaves all others unchanged. It uses sockets in the network namespace of the pod, so that connections keep the pod's address.
+//! A separate program with privileges, the `helper`, creates these sockets and the redirection (`netfilter`) and reads nothing
+//! from the network. `pods` is what the catalog says about the pods, `serving` decides which are served, `pod` serves one of
+//! them. With the network `plugin`, a pod starts when it is served.
+
+pub mod helper;
+pub mod limits;
+mod netfilter;
+pub mod plugin;
+mod pod;
+mod pods;
+mod removal;
+mod serving;
+mod sockets;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::Duration;
+
+use client::Client;
+use proxy::Identity;
+use proxy::follow::{Resource, follow};
+use proxy::metrics::Metrics;
+use tokio::sync::{Notify, watch};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use limits::OUTSIDE_INTERVAL;
+use pods::{FILTER, Pods};
+use serving::Serving;
+use sockets::Sockets;
+
+/// State that all pods share.
+struct NodeProxy {
+    client: Client,
+    sockets: Sockets,
+    pods: RwLock<Arc<Pods>>,
+    /// Services of the pods on this node.
+    identities: Mutex<BTreeMap<String, Arc<Identity>>>,
+    /// UIDs of the pods that are served.
+    joined: watch::Sender<BTreeSet<String>>,
+    metrics: Arc<Metrics>,
+    connections: TaskTracker,
+}
+
+impl NodeProxy {
+    /// Returns the pods of the mesh.
+    fn pods(&self) -> Arc<Pods> {
+        Arc::clone(&self.pods.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns a service that pods of this node represent.
+    fn identity(&self, service: &str) -> Arc<Identity> {
+        let mut identities = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(identities.entry(service.to_owned()).or_insert_with(|| Identity::new(&self.client, service)))
+    }
+
+    /// Drops the certificates of other services than these.
+    fn keep_identities(&self, services: &BTreeSet<String>) {
+        let mut identities = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
+        identities.retain(|service, _| services.contains(service));
+    }
+}
+
+/// Serves the pods of a Kubernetes node until `stop` is cancelled, then removes the redirections and lets open connections end
+/// within `grace`. `helper` is the socket of the helper. `ready` is notified when the pods that run already are served.
+pub async fn run(
+    client: Client,
+    node: &str,
+    helper: &Path,
+    metrics: Arc<Metrics>,
+    ready: Arc<Notify>,
+    (stop, grace): (CancellationToken, Duration),
+) {
+    let shared = Arc::new(NodeProxy {
+        client: client.clone(),
+        sockets: Sockets::new(helper),
+        pods: RwLock::default(),
+        identities: Mutex::default(),
+        joined: watch::Sender::default(),
+        metrics,
+        connections: TaskTracker::new(),
+    });
+    let serving = Arc::new(Serving::new(Arc::clone(&shared), node, ready, stop.clone()));
+    let parameters = [("filter", FILTER)];
+    let resource = Resource { path: "/v1/health/services", name: "", parameters: &parameters, datacenter: "" };
+    let (sender, namespaces) = watch::channel(BTreeSet::default());
+    let changes = follow(&client, resource, |rows| {
+        let pods = Arc::new(Pods::read(&rows));
+        sender.send_if_modified(|known| {
+            let is_new = *known != pods.namespaces;
+            known.clone_from(&pods.namespaces);
+            is_new
+        });
+        *shared.pods.write().unwrap_or_else(PoisonError::into_inner) = pods;
+        serving.update();
+    });
+    let plugin = plugin::requests::serve(&shared.sockets, &serving, namespaces);
+    stop.run_until_cancelled(async { tokio::join!(changes, plugin, count_outside(&shared)) }).await;
+    tokio::join!(remove_plugin(&shared.sockets), end(&shared, &serving, grace));
+}
+
+/// Keeps the number of connections from outside of the mesh current.
+async fn count_outside(node: &NodeProxy) {
+    loop {
+        sleep(OUTSIDE_INTERVAL).await;
+        let (pods, mut outside) = (node.pods(), BTreeMap::new());
+        let joined = node.joined.borrow().clone();
+        for (uid, pod) in joined.iter().filter_map(|uid| Some((uid, pods.all.get(uid)?))) {
+            // A pod that has just ended has no callers.
+            for (address, count) in node.sockets.outside(uid).await.unwrap_or_default() {
+                *outside.entry((address, pod.service.clone())).or_default() += count;
+            }
+        }
+        node.metrics.set_outside(outside);
+    }
+}
+
+/// Removes the network plugin if the mesh is removed.
+async fn remove_plugin(sockets: &Sockets) {
+    if removal::is_removed().await
+        && let Err(error) = sockets.uninstall().await
+    {
+        tracing::warn!(target: "agent::proxy", %error, "cannot remove the network plugin");
+    }
+}
+
+/// Stops serving pods, and lets open connections end within `grace`.
+async fn end(shared: &NodeProxy, serving: &Serving, grace: Duration) {
+    serving.end().await;
+    shared.connections.close();
+    let open = shared.connections.len();
+    if open > 0 {
+        tracing::info!(target: "agent::proxy", open, "waiting for open connections to end");
+    }
+    if tokio::time::timeout(grace, shared.connections.wait()).await.is_err() {
+        tracing::warn!(target: "agent::proxy", open = shared.connections.len(), "closing connections that are still open");
+    }
+}

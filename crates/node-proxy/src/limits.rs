@@ -1,0 +1,51 @@
+//! Limits and constants of the node proxy.
+
+use std::time::Duration;
+
+/// Port in a pod to which its outgoing connections are redirected.
+pub const OUTBOUND_PORT: u16 = 15_001;
+
+/// Mark of the proxy's own sockets, which are not redirected. `CONC` in ASCII.
+pub const MARK: u32 = 0x434f_4e43;
+
+/// Time to connect to a destination.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time for which a pod that has left the mesh still accepts connections of other proxies.
+pub const INBOUND_LINGER: Duration = Duration::from_secs(3);
+
+/// Time for a response of the helper.
+pub const HELPER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Failures in a row after which the log names a pod that cannot be served.
+pub const FAILURES_LOGGED: u32 = 5;
+
+/// Time after which a proxy that stops asks whether the mesh has been removed.
+pub const REMOVAL_DELAY: Duration = Duration::from_secs(2);
+
+/// Time for which it repeats the request while the API server cannot be reached.
+pub const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Pause between these requests.
+pub const REMOVAL_PAUSE: Duration = Duration::from_millis(500);
+
+/// Length of a message between proxy and helper, bytes. The longest one names all namespaces that take part in the mesh.
+pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
+
+/// Time for which the start of a pod waits for the proxy. The container runtime then tries again.
+pub const PLUGIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time without a proxy after which pods start without the mesh: it may be removed, or never come back. They join when a proxy runs.
+pub const PROXY_ABSENCE_MAX: Duration = Duration::from_secs(300);
+
+/// Pause before the network plugin asks the proxy again.
+pub const PLUGIN_PAUSE: Duration = Duration::from_millis(100);
+
+/// Interval for checking that the network plugin is still configured.
+pub const PLUGIN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Time for which the start of a pod waits for its registration in the catalog. The pod then joins the mesh later.
+pub const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Interval for counting callers from outside of the mesh.
+pub const OUTSIDE_INTERVAL: Duration = Duration::from_secs(10);

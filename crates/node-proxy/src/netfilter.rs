@@ -1,0 +1,415 @@
+//! Redirection of outgoing connections and refusal of plain incoming ones, as rules of nftables in the network namespace of a pod.
+//!
+//! Only the first packet of a new TCP connection is redirected, so that connections from before are not interrupted. The proxy's
+//! own sockets have a mark. In the language of `nft`:
+//!
+//! ```text
+//! table ip concord-mesh {
+//!     chain output {
+//!         type nat hook output priority dstnat;
+//!         meta mark 0x434f4e43 return
+//!         meta mark 0x434f4e43 redirect to :15001
+//!         oifname "lo" return
+//!         tcp flags & (fin | syn | rst | ack) == syn redirect to :15001
+//!     }
+//!     set outside {
+//!         type ipv4_addr; flags dynamic, timeout; timeout 1h; size 1024;
+//!     }
+//!     chain input {
+//!         type filter hook input priority filter;
+//!         iifname "lo" return
+//!         ip saddr 10.244.1.1 return
+//!         tcp dport 15008 return
+//!         tcp flags & (fin | syn | rst | ack) == syn update @outside { ip saddr counter }
+//!         # Only if plain connections are refused.
+//!         tcp flags & (fin | syn | rst | ack) == syn reject with tcp reset
+//!     }
+//! }
+//! ```
+//!
+//! The messages are those of `linux/netfilter/nf_tables.h`.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+
+use model::mesh_pod;
+use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket};
+
+use crate::limits::{MARK, OUTBOUND_PORT};
+
+const TABLE: &str = "concord-mesh";
+const OUTPUT: &str = "output";
+const INPUT: &str = "input";
+
+const HEADER_BYTES: usize = 16;
+/// `NFNL_SUBSYS_NFTABLES`.
+const NFTABLES: u16 = 10;
+const BATCH_BEGIN: u16 = 0x10;
+const BATCH_END: u16 = 0x11;
+const ERROR: u16 = 2;
+/// Family of messages about IPv4.
+const IPV4: u8 = 2;
+const REQUEST: u16 = 0x1;
+const ACKNOWLEDGE: u16 = 0x4;
+const CREATE: u16 = 0x400;
+const APPEND: u16 = 0x800;
+const NESTED: u16 = 0x8000;
+
+/// Returns all elements: `NLM_F_ROOT` and `NLM_F_MATCH`.
+const DUMP: u16 = 0x300;
+/// Last message of a response.
+const DONE: u16 = 3;
+const KIND_MASK: u16 = 0x3fff;
+
+const NEW_TABLE: u16 = 0;
+const NEW_CHAIN: u16 = 3;
+const NEW_RULE: u16 = 6;
+const DELETE_RULE: u16 = 8;
+const NEW_SET: u16 = 9;
+const NEW_ELEMENT: u16 = 12;
+const GET_ELEMENT: u16 = 13;
+
+/// Set of callers from outside of the mesh.
+const OUTSIDE: &str = "outside";
+/// Flags of a set whose elements rules add, and which expire.
+const DYNAMIC_WITH_TIMEOUT: u32 = 0x30;
+/// Type of the elements, for `nft`.
+const IPV4_ADDRESS: u32 = 7;
+
+/// Hook for packets to local processes.
+const HOOK_INPUT: u32 = 1;
+/// Hook for packets of local processes.
+const HOOK_OUTPUT: u32 = 3;
+/// Priority of destination translation.
+const PRIORITY_DSTNAT: u32 = -100_i32 as u32;
+/// Priority of filters.
+const PRIORITY_FILTER: u32 = 0;
+const REGISTER: u32 = 1;
+const VERDICT_REGISTER: u32 = 0;
+const VERDICT_RETURN: u32 = -5_i32 as u32;
+const META_MARK: u32 = 3;
+const META_INPUT_NAME: u32 = 6;
+const META_OUTPUT_NAME: u32 = 7;
+const META_PROTOCOL: u32 = 16;
+const TCP: u8 = 6;
+const NETWORK_HEADER: u32 = 1;
+const TRANSPORT_HEADER: u32 = 2;
+/// Position and length of the source address in an IPv4 header.
+const SOURCE_ADDRESS: (u32, u32) = (12, 4);
+/// Position and length of the destination port in a TCP header.
+const TCP_PORT: (u32, u32) = (2, 2);
+/// Position and length of the flags in a TCP header.
+const TCP_FLAGS: (u32, u32) = (13, 1);
+const FIN_SYN_RST_ACK: u8 = 0b1_0111;
+const SYN: u8 = 0b10;
+/// Length of an interface name in the kernel.
+const INTERFACE_NAME_BYTES: usize = 16;
+
+/// Redirects new connections in the namespace of this thread. Replaces earlier rules.
+pub(crate) fn redirect() -> io::Result<()> {
+    send(&redirection())
+}
+
+/// Same as [`redirect`], and counts connections from outside of the namespace to other ports than that of the proxy, or refuses them.
+/// Those from `trusted` addresses are accepted.
+pub(crate) fn redirect_and_count(trusted: &[Ipv4Addr], refuse: bool) -> io::Result<()> {
+    let mut messages = redirection();
+    messages.push(message(NEW_SET, CREATE, &callers_from_outside()));
+    let accept = |condition: &[Vec<u8>]| rule(INPUT, &[condition, &[verdict(VERDICT_RETURN)]].concat());
+    messages.push(accept(&[load_meta(META_INPUT_NAME), equals(&interface("lo"))]));
+    let load_source = load_header(NETWORK_HEADER, SOURCE_ADDRESS);
+    messages.extend(trusted.iter().map(|address| accept(&[load_source.clone(), equals(&address.octets())])));
+    let is_tcp = [load_meta(META_PROTOCOL), equals(&[TCP])].concat();
+    let load_port = load_header(TRANSPORT_HEADER, TCP_PORT);
+    messages.push(accept(&[is_tcp, load_port, equals(&mesh_pod::PORT.to_be_bytes())]));
+    messages.push(rule(INPUT, &[&is_new_connection()[..], &[load_source, count_register()]].concat()));
+    if refuse {
+        messages.push(rule(INPUT, &[&is_new_connection()[..], &[reject_with_reset()]].concat()));
+    }
+    send(&messages)
+}
+
+/// Returns the callers from outside of the mesh in the namespace of this thread, with their new connections in the last hour.
+pub(crate) fn outside() -> io::Result<Vec<(Ipv4Addr, u64)>> {
+    let socket = open()?;
+    let request =
+        packet(NFTABLES << 8 | GET_ELEMENT, REQUEST | DUMP, 0, IPV4, 0, &[text(1, TABLE), text(2, OUTSIDE)].concat());
+    sendto(socket.as_raw_fd(), &request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
+    let (mut callers, mut buffer) = (Vec::new(), vec![0; 64 << 10]);
+    loop {
+        let count = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
+        for (kind, body) in messages(&buffer[..count]) {
+            match kind {
+                DONE => return Ok(callers),
+                ERROR => check(&buffer[..count]).map(drop)?,
+                kind if kind == NFTABLES << 8 | NEW_ELEMENT => callers.extend(elements(body)),
+                _ => {}
+            }
+        }
+    }
+}
+
+fn redirection() -> Vec<Vec<u8>> {
+    let mut messages = without_redirection();
+    let redirect = [load_value(&OUTBOUND_PORT.to_be_bytes()), redirect_to_register()];
+    messages.extend([
+        rule(OUTPUT, &[load_meta(META_OUTPUT_NAME), equals(&interface("lo")), verdict(VERDICT_RETURN)]),
+        rule(OUTPUT, &[&is_new_connection()[..], &redirect].concat()),
+    ]);
+    messages
+}
+
+/// Matches the first packet of a TCP connection.
+fn is_new_connection() -> [Vec<u8>; 5] {
+    let load_flags = load_header(TRANSPORT_HEADER, TCP_FLAGS);
+    [load_meta(META_PROTOCOL), equals(&[TCP]), load_flags, mask(FIN_SYN_RST_ACK), equals(&[SYN])]
+}
+
+/// Redirects and refuses no more connections in the namespace of this thread. Those that are open continue.
+pub(crate) fn remove() -> io::Result<()> {
+    send(&without_redirection())
+}
+
+/// Returns the messages that leave a chain which redirects nothing. It stays until the pod ends, because the kernel translates the
+/// addresses of open connections only while there is a chain for it with a rule that redirects. That rule is never reached.
+fn without_redirection() -> Vec<Vec<u8>> {
+    vec![
+        message(NEW_TABLE, CREATE, &text(1, TABLE)),
+        message(NEW_CHAIN, CREATE, &chain(OUTPUT, "nat", HOOK_OUTPUT, PRIORITY_DSTNAT)),
+        message(NEW_CHAIN, CREATE, &chain(INPUT, "filter", HOOK_INPUT, PRIORITY_FILTER)),
+        message(DELETE_RULE, 0, &[text(1, TABLE), text(2, OUTPUT)].concat()),
+        message(DELETE_RULE, 0, &[text(1, TABLE), text(2, INPUT)].concat()),
+        rule(OUTPUT, &[load_meta(META_MARK), equals(&MARK.to_ne_bytes()), verdict(VERDICT_RETURN)]),
+        rule(
+            OUTPUT,
+            &[
+                load_meta(META_MARK),
+                equals(&MARK.to_ne_bytes()),
+                load_value(&OUTBOUND_PORT.to_be_bytes()),
+                redirect_to_register(),
+            ],
+        ),
+    ]
+}
+
+fn open() -> io::Result<OwnedFd> {
+    Ok(socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkNetFilter)?)
+}
+
+/// Sends messages as one transaction and waits for the result.
+fn send(messages: &[Vec<u8>]) -> io::Result<()> {
+    let socket = open()?;
+    let mut batch = packet(BATCH_BEGIN, REQUEST, 0, 0, NFTABLES, &[]);
+    for (at, message) in messages.iter().enumerate() {
+        let at = at as u32 + 1;
+        let mut message = message.clone();
+        // The number of a message comes after its length, type and flags.
+        message[8..12].copy_from_slice(&at.to_ne_bytes());
+        batch.extend(message);
+    }
+    batch.extend(packet(BATCH_END, REQUEST, 0, 0, NFTABLES, &[]));
+    sendto(socket.as_raw_fd(), &batch, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
+    let (mut answered, mut buffer) = (0, vec![0; 8192]);
+    while answered < messages.len() {
+        let count = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
+        answered += check(&buffer[..count])?;
+    }
+    Ok(())
+}
+
+/// Reads acknowledgements. Returns their number, or the first error.
+fn check(bytes: &[u8]) -> io::Result<usize> {
+    let mut count = 0;
+    for (_, body) in messages(bytes).filter(|(kind, _)| *kind == ERROR) {
+        let code = body.first_chunk().map(|code| i32::from_ne_bytes(*code)).unwrap_or_default();
+        if code != 0 {
+            return Err(io::Error::from_raw_os_error(-code));
+        }
+        count += 1;
+    }
+    Ok(count)
+}
+
+/// Returns the type and body of each netlink message.
+fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    std::iter::from_fn(move || {
+        let length = u32::from_ne_bytes(*bytes.first_chunk()?) as usize;
+        let kind = u16::from_ne_bytes([*bytes.get(4)?, *bytes.get(5)?]);
+        let body = bytes.get(HEADER_BYTES..length.min(bytes.len()))?;
+        bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
+        Some((kind, body))
+    })
+}
+
+/// Returns the type and value of each attribute.
+fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    std::iter::from_fn(move || {
+        let length = usize::from(u16::from_ne_bytes(*bytes.first_chunk()?));
+        let kind = u16::from_ne_bytes([*bytes.get(2)?, *bytes.get(3)?]) & KIND_MASK;
+        let value = bytes.get(4..length)?;
+        bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
+        Some((kind, value))
+    })
+}
+
+/// Returns the value of an attribute below others.
+fn find<'a>(bytes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
+    path.iter()
+        .try_fold(bytes, |bytes, wanted| attributes(bytes).find(|(kind, _)| kind == wanted).map(|(_, value)| value))
+}
+
+/// Reads the addresses and counters in a message about the elements of a set.
+fn elements(body: &[u8]) -> Vec<(Ipv4Addr, u64)> {
+    // The list comes after the header of netfilter.
+    let list = body.get(4..).and_then(|body| find(body, &[3])).unwrap_or_default();
+    let read = |element: &[u8]| {
+        let address: [u8; 4] = find(element, &[1, 1])?.try_into().ok()?;
+        let packets = find(element, &[7, 2, 2])?.first_chunk().map(|count| u64::from_be_bytes(*count))?;
+        Some((Ipv4Addr::from(address), packets))
+    };
+    attributes(list).filter_map(|(_, element)| read(element)).collect()
+}
+
+/// Encodes a netlink message with the header of netfilter.
+fn packet(kind: u16, flags: u16, sequence: u32, family: u8, resource: u16, body: &[u8]) -> Vec<u8> {
+    let mut packet = Vec::with_capacity(HEADER_BYTES + 4 + body.len());
+    packet.extend(((HEADER_BYTES + 4 + body.len()) as u32).to_ne_bytes());
+    packet.extend(kind.to_ne_bytes());
+    packet.extend(flags.to_ne_bytes());
+    packet.extend(sequence.to_ne_bytes());
+    packet.extend(0_u32.to_ne_bytes());
+    packet.extend([family, 0]);
+    packet.extend(resource.to_be_bytes());
+    packet.extend(body);
+    packet
+}
+
+fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
+    packet(NFTABLES << 8 | kind, REQUEST | ACKNOWLEDGE | flags, 0, IPV4, 0, body)
+}
+
+/// Encodes an attribute, padded to four bytes.
+fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
+    let mut attribute = Vec::with_capacity(4 + value.len().next_multiple_of(4));
+    attribute.extend(((4 + value.len()) as u16).to_ne_bytes());
+    attribute.extend(kind.to_ne_bytes());
+    attribute.extend(value);
+    attribute.resize(attribute.len().next_multiple_of(4), 0);
+    attribute
+}
+
+fn number(kind: u16, value: u32) -> Vec<u8> {
+    attribute(kind, &value.to_be_bytes())
+}
+
+fn text(kind: u16, value: &str) -> Vec<u8> {
+    attribute(kind, &[value.as_bytes(), &[0]].concat())
+}
+
+fn nested(kind: u16, parts: &[Vec<u8>]) -> Vec<u8> {
+    attribute(kind | NESTED, &parts.concat())
+}
+
+fn chain(name: &str, kind: &str, hook: u32, priority: u32) -> Vec<u8> {
+    let hook = nested(4, &[number(1, hook), number(2, priority)]);
+    [text(1, TABLE), text(3, name), hook, text(7, kind)].concat()
+}
+
+/// Describes the set of callers from outside of the mesh.
+fn callers_from_outside() -> Vec<u8> {
+    const HOUR_MILLISECONDS: u64 = 3_600_000;
+    const CALLERS_MAX: u32 = 1024;
+    let properties = [(3, DYNAMIC_WITH_TIMEOUT), (4, IPV4_ADDRESS), (5, 4)].map(|(kind, value)| number(kind, value));
+    [
+        text(1, TABLE),
+        text(2, OUTSIDE),
+        properties.concat(),
+        nested(9, &[number(1, CALLERS_MAX)]),
+        number(10, 1),
+        attribute(11, &HOUR_MILLISECONDS.to_be_bytes()),
+    ]
+    .concat()
+}
+
+fn rule(chain: &str, expressions: &[Vec<u8>]) -> Vec<u8> {
+    message(NEW_RULE, CREATE | APPEND, &[text(1, TABLE), text(2, chain), nested(4, expressions)].concat())
+}
+
+fn expression(name: &str, body: &[u8]) -> Vec<u8> {
+    nested(1, &[text(1, name), attribute(2 | NESTED, body)])
+}
+
+fn load_meta(key: u32) -> Vec<u8> {
+    expression("meta", &[number(1, REGISTER), number(2, key)].concat())
+}
+
+/// Loads bytes of a header into the register.
+fn load_header(header: u32, (offset, length): (u32, u32)) -> Vec<u8> {
+    expression("payload", &[number(1, REGISTER), number(2, header), number(3, offset), number(4, length)].concat())
+}
+
+fn mask(bits: u8) -> Vec<u8> {
+    let value = |kind: u16, byte: u8| nested(kind, &[attribute(1, &[byte])]);
+    let body = [number(1, REGISTER), number(2, REGISTER), number(3, 1), value(4, bits), value(5, 0)];
+    expression("bitwise", &body.concat())
+}
+
+fn equals(value: &[u8]) -> Vec<u8> {
+    expression("cmp", &[number(1, REGISTER), number(2, 0), nested(3, &[attribute(1, value)])].concat())
+}
+
+fn load_value(value: &[u8]) -> Vec<u8> {
+    expression("immediate", &[number(1, REGISTER), nested(2, &[attribute(1, value)])].concat())
+}
+
+/// Redirects to the port in the register.
+fn redirect_to_register() -> Vec<u8> {
+    expression("redir", &number(1, REGISTER))
+}
+
+/// Counts the address in the register as a caller from outside of the mesh.
+fn count_register() -> Vec<u8> {
+    const UPDATE: u32 = 1;
+    let counter = [text(1, "counter"), nested(2, &[])];
+    expression("dynset", &[text(1, OUTSIDE), number(3, UPDATE), number(4, REGISTER), nested(7, &counter)].concat())
+}
+
+fn reject_with_reset() -> Vec<u8> {
+    const TCP_RESET: u32 = 1;
+    expression("reject", &number(1, TCP_RESET))
+}
+
+fn verdict(code: u32) -> Vec<u8> {
+    let verdict = nested(2, &[number(1, code)]);
+    expression("immediate", &[number(1, VERDICT_REGISTER), nested(2, &[verdict])].concat())
+}
+
+fn interface(name: &str) -> [u8; INTERFACE_NAME_BYTES] {
+    let mut bytes = [0; INTERFACE_NAME_BYTES];
+    bytes[..name.len()].copy_from_slice(name.as_bytes());
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_aligned_and_know_their_length() {
+        let message = message(NEW_CHAIN, CREATE, &chain(OUTPUT, "nat", HOOK_OUTPUT, PRIORITY_DSTNAT));
+        assert_eq!(message.len() % 4, 0);
+        assert_eq!(message[..4], (message.len() as u32).to_ne_bytes());
+        assert_eq!(attribute(1, b"abc"), [7, 0, 1, 0, b'a', b'b', b'c', 0]);
+    }
+
+    #[test]
+    fn acknowledgements_are_counted_and_errors_returned() {
+        let answer = |code: i32| {
+            packet(ERROR, 0, 0, 0, 0, &[]).into_iter().take(16).chain(code.to_ne_bytes()).collect::<Vec<u8>>()
+        };
+        assert_eq!(check(&[answer(0), answer(0)].concat()).expect("no error"), 2);
+        assert_eq!(check(&answer(-1)).unwrap_err().raw_os_error(), Some(1));
+        assert_eq!(check(&[]).expect("nothing"), 0);
+    }
+}

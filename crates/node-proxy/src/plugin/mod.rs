@@ -1,0 +1,70 @@
+//! Network plugin: lets a pod of the mesh start when its connections are redirected, so that even its first call goes through the
+//! mesh. It follows version 1.1 of the Container Network Interface (CNI), and is chained after the network plugins of the node.
+//!
+//! `program` is run by the container runtime for each pod, `install` is the part of the helper that puts it in place, and
+//! `requests` is the part of the proxy that answers it.
+
+pub mod install;
+pub mod program;
+pub(crate) mod requests;
+
+use serde::{Deserialize, Serialize};
+
+/// Name of the program, and type of the plugin in the configuration.
+pub const NAME: &str = "concord-mesh";
+
+/// Socket on which the proxy answers the plugin.
+pub const SOCKET: &str = "/run/concord-mesh/plugin.sock";
+
+/// Namespace whose pods never wait. The cluster DNS is there, which the proxies need.
+const SYSTEM: &str = "kube-system";
+
+/// Configuration of the plugin.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Settings {
+    /// Name of the plugin.
+    #[serde(rename = "type")]
+    pub name: String,
+    /// Socket of the proxy.
+    pub socket: String,
+    /// Namespaces whose pods wait for the mesh.
+    pub namespaces: Vec<String>,
+    /// The `ConsulCluster` to which the proxy belongs, as `NAMESPACE/NAME`. Its own pods never wait.
+    pub cluster: String,
+}
+
+impl Settings {
+    /// Returns whether a pod takes part in the mesh, as far as its name says.
+    fn includes(&self, namespace: &str, pod: &str) -> bool {
+        let is_own = self.cluster.split_once('/').is_some_and(|(own, cluster)| {
+            own == namespace && pod.strip_prefix(cluster).is_some_and(|rest| rest.starts_with('-'))
+        });
+        !is_own && namespace != SYSTEM && self.namespaces.iter().any(|included| included == namespace)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pods_of_the_cluster_and_of_other_namespaces_do_not_wait() {
+        let settings = Settings {
+            namespaces: vec!["shop".to_owned(), "default".to_owned(), SYSTEM.to_owned()],
+            cluster: "default/consul".to_owned(),
+            ..Settings::default()
+        };
+        for (namespace, pod, expected) in [
+            ("shop", "web-1", true),
+            ("shop", "consul-server-0", true),
+            ("default", "web-1", true),
+            ("default", "consul-server-0", false),
+            ("default", "consulate-0", true),
+            ("other", "web-1", false),
+            ("kube-system", "coredns-1", false),
+        ] {
+            assert_eq!(settings.includes(namespace, pod), expected, "{namespace}/{pod}");
+        }
+    }
+}

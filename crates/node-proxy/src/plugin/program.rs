@@ -1,0 +1,174 @@
+//! The program that the container runtime runs for each pod. It asks the proxy of the node for pods of the mesh, and does nothing
+//! for others.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use model::Json;
+use rustix::system::sysinfo;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::Settings;
+use crate::limits::{PLUGIN_PAUSE, PLUGIN_TIMEOUT, PROXY_ABSENCE_MAX};
+use crate::sockets::{DONE, dial, is_uid, receive, send};
+
+/// Versions of the interface whose results this plugin passes on.
+const VERSIONS: [&str; 5] = ["0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
+/// Error code of the interface: the environment variables are invalid.
+const INVALID_ENVIRONMENT: u8 = 4;
+/// Error code of the interface: the configuration is invalid.
+const INVALID_CONFIGURATION: u8 = 7;
+/// Error code of the interface: the runtime should try again later.
+const TRY_AGAIN: u8 = 11;
+
+/// Input of the plugin.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Input {
+    cni_version: String,
+    prev_result: Json,
+    #[serde(flatten)]
+    settings: Settings,
+}
+
+/// An error with its code in the interface.
+type Failure = (u8, String);
+
+/// Runs the plugin with the environment and standard input of this process.
+#[must_use]
+pub fn run() -> ExitCode {
+    let mut input = Vec::new();
+    let read = io::stdin().read_to_end(&mut input);
+    let variable = |name: &str| std::env::var(name).unwrap_or_default();
+    let input = serde_json::from_slice::<Input>(&input);
+    let version = input.as_ref().map(|input| input.cni_version.clone()).unwrap_or_default();
+    let result = match (variable("CNI_COMMAND").as_str(), read, input) {
+        ("VERSION", ..) => Ok(json!({"cniVersion": VERSIONS[VERSIONS.len() - 1], "supportedVersions": VERSIONS})),
+        ("ADD", Err(error), _) => Err((INVALID_CONFIGURATION, format!("cannot read the configuration: {error}"))),
+        ("ADD", _, Err(error)) => Err((INVALID_CONFIGURATION, format!("the configuration is invalid: {error}"))),
+        ("ADD", _, Ok(input)) => add(input, &variable("CNI_ARGS"), &variable("CNI_NETNS")),
+        // The proxy follows the catalog, so there is nothing to do when a pod ends.
+        _ => Ok(Json::Null),
+    };
+    match result {
+        Ok(Json::Null) => ExitCode::SUCCESS,
+        Ok(result) => {
+            println!("{result}");
+            ExitCode::SUCCESS
+        }
+        Err((code, message)) => {
+            println!("{}", json!({"cniVersion": version, "code": code, "msg": message}));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Waits until the proxy serves a new pod, and returns the result of the plugins before this one.
+fn add(input: Input, arguments: &str, namespace: &str) -> Result<Json, Failure> {
+    if input.prev_result.is_null() {
+        return Err((INVALID_CONFIGURATION, "this plugin works only after others, in a list of plugins".to_owned()));
+    }
+    let argument = |name: &str| {
+        let pairs = arguments.split(';').filter_map(|pair| pair.split_once('='));
+        pairs.into_iter().find(|(key, _)| *key == name).map(|(_, value)| value).unwrap_or_default()
+    };
+    let (uid, settings) = (argument("K8S_POD_UID"), &input.settings);
+    if is_uid(uid) && settings.includes(argument("K8S_POD_NAMESPACE"), argument("K8S_POD_NAME")) {
+        let wrong = |error| (INVALID_ENVIRONMENT, format!("cannot open the network namespace {namespace}: {error}"));
+        let namespace = File::open(namespace).map_err(wrong)?.into();
+        wait_for_proxy(Path::new(&settings.socket), uid, namespace).map_err(|error| {
+            let cluster = &settings.cluster;
+            let message = format!(
+                "the pod belongs to the service mesh, but the proxy of this node does not serve it: {error}. \
+                 Check the DaemonSet {cluster}-mesh"
+            );
+            (TRY_AGAIN, message)
+        })?;
+    }
+    Ok(input.prev_result)
+}
+
+/// Asks the proxy to serve a pod. Tries again while no proxy runs, unless there has been none for a long time.
+fn wait_for_proxy(socket: &Path, uid: &str, namespace: OwnedFd) -> io::Result<()> {
+    let start = Instant::now();
+    let namespace = [namespace];
+    loop {
+        let left = PLUGIN_TIMEOUT.saturating_sub(start.elapsed()).max(Duration::from_secs(1));
+        let response = dial(socket, left).and_then(|connection| {
+            send(&connection, uid.as_bytes(), &namespace)?;
+            receive(&connection)
+        });
+        let error = match response {
+            Ok((response, _)) if response == DONE => return Ok(()),
+            Ok((response, _)) if response.is_empty() => io::Error::other("it is stopping"),
+            Ok((response, _)) => io::Error::other(response),
+            Err(error) => error,
+        };
+        if absence(socket) > PROXY_ABSENCE_MAX {
+            return Ok(());
+        }
+        if start.elapsed() > PLUGIN_TIMEOUT {
+            return Err(error);
+        }
+        std::thread::sleep(PLUGIN_PAUSE);
+    }
+}
+
+/// Returns the time since the last sign of a proxy, or since the start of the node. Proxies set the time of the socket.
+fn absence(socket: &Path) -> Duration {
+    let modified = fs::metadata(socket).and_then(|metadata| metadata.modified());
+    let since_sign = modified.ok().and_then(|time| time.elapsed().ok());
+    since_sign.unwrap_or_else(|| Duration::from_secs(sysinfo().uptime.cast_unsigned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+
+    const UID: &str = "0f1e2d3c-0000-4000-8000-000000000001";
+
+    #[test]
+    fn pods_start_without_the_mesh_when_the_proxy_is_gone_for_long() {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let socket = folder.path().join("plugin.sock");
+        let file = File::create(&socket).expect("a file");
+        let long_ago = SystemTime::now() - 2 * PROXY_ABSENCE_MAX;
+        file.set_modified(long_ago).expect("a changed time");
+        assert!(absence(&socket) > PROXY_ABSENCE_MAX);
+        wait_for_proxy(&socket, UID, file.into()).expect("the pod starts");
+        let file = File::open(&socket).expect("a file");
+        file.set_modified(SystemTime::now()).expect("a changed time");
+        assert!(absence(&socket) < PROXY_ABSENCE_MAX);
+    }
+
+    fn input(previous: Json) -> Input {
+        let settings = Settings { namespaces: vec!["shop".to_owned()], ..Settings::default() };
+        Input { cni_version: "1.0.0".to_owned(), prev_result: previous, settings }
+    }
+
+    #[test]
+    fn pods_outside_of_the_mesh_start_at_once() {
+        let previous = json!({"cniVersion": "1.0.0", "ips": [{"address": "10.0.0.2/24"}]});
+        let other = format!("IgnoreUnknown=1;K8S_POD_NAMESPACE=other;K8S_POD_NAME=web;K8S_POD_UID={UID}");
+        let of_the_node = "K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web;K8S_POD_UID=0f1e2d3c0f1e2d3c0f1e2d3c0f1e2d3c";
+        for arguments in [&other, of_the_node, ""] {
+            assert_eq!(add(input(previous.clone()), arguments, "/none"), Ok(previous.clone()));
+        }
+    }
+
+    #[test]
+    fn invalid_input_is_refused_with_its_cause() {
+        let pod = &format!("K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web;K8S_POD_UID={UID}");
+        let (code, message) = add(input(json!({})), pod, "/none").expect_err("no such namespace");
+        assert_eq!(code, INVALID_ENVIRONMENT);
+        assert!(message.contains("/none"), "{message}");
+        assert_eq!(add(input(Json::Null), pod, "/none").expect_err("no plugin before").0, INVALID_CONFIGURATION);
+    }
+}

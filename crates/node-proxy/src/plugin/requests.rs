@@ -1,0 +1,99 @@
+//! Requests of the network plugin to the proxy: one for each pod of the mesh that starts.
+
+use std::collections::BTreeSet;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use proxy::follow::pause;
+use rustix::net::{SocketFlags, accept_with, sockopt};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
+
+use crate::limits::{HELPER_TIMEOUT, PLUGIN_CHECK_INTERVAL};
+use crate::serving::Serving;
+use crate::sockets::{DONE, Sockets, receive, send};
+
+/// A pod that starts when it is served.
+struct Request {
+    uid: String,
+    /// Network namespace of the pod.
+    namespace: OwnedFd,
+    connection: OwnedFd,
+}
+
+/// Installs the plugin for the pods of these namespaces, and answers its requests. Ends only if there is no plugin.
+pub(crate) async fn serve(
+    sockets: &Sockets,
+    serving: &Arc<Serving>,
+    mut namespaces: watch::Receiver<BTreeSet<String>>,
+) {
+    // Without namespaces, the pods may belong to the mesh of another cluster, whose proxies have the plugin.
+    if namespaces.wait_for(|names| !names.is_empty()).await.is_err() {
+        return;
+    }
+    let mut failures = 0;
+    let listener = loop {
+        match sockets.listen().await {
+            Ok(Some(listener)) => break listener,
+            Ok(None) => return,
+            Err(error) => {
+                tracing::warn!(target: "agent::proxy", %error, "the network plugin cannot reach this proxy, will retry");
+            }
+        }
+        failures += 1;
+        sleep(pause(failures)).await;
+    };
+    tokio::join!(install(sockets, namespaces), answer(accept(listener), serving));
+}
+
+/// Keeps the plugin installed and its namespaces current. Other programs may configure the network of the node again.
+async fn install(sockets: &Sockets, mut namespaces: watch::Receiver<BTreeSet<String>>) {
+    let mut failures = 0;
+    loop {
+        let current = namespaces.borrow_and_update().clone();
+        if let Err(error) = sockets.install(&current).await {
+            failures += 1;
+            let retry_in = pause(failures);
+            tracing::warn!(
+                target: "agent::proxy", %error, ?retry_in,
+                "cannot install the network plugin: pods join the mesh only after their start"
+            );
+            sleep(retry_in).await;
+            continue;
+        }
+        failures = 0;
+        if let Ok(Err(_)) = timeout(PLUGIN_CHECK_INTERVAL, namespaces.changed()).await {
+            return;
+        }
+    }
+}
+
+async fn answer(mut requests: mpsc::Receiver<Request>, serving: &Arc<Serving>) {
+    while let Some(Request { uid, namespace, connection }) = requests.recv().await {
+        let serving = Arc::clone(serving);
+        tokio::spawn(async move {
+            let result = serving.admit(&uid, namespace).await;
+            let response = result.as_ref().err().map_or(DONE, String::as_str);
+            // A runtime that has given up starts the pod again.
+            let _ = send(&connection, response.as_bytes(), &[]);
+        });
+    }
+}
+
+/// Accepts requests on a separate thread, until the receiver is dropped and the next request comes.
+fn accept(listener: OwnedFd) -> mpsc::Receiver<Request> {
+    let (sender, requests) = mpsc::channel(1);
+    std::thread::spawn(move || {
+        while let Ok(connection) = accept_with(&listener, SocketFlags::CLOEXEC) {
+            let received = sockopt::set_socket_timeout(&connection, sockopt::Timeout::Recv, Some(HELPER_TIMEOUT))
+                .map_err(Into::into)
+                .and_then(|()| receive(&connection));
+            let Ok((uid, mut namespaces)) = received else { continue };
+            let Some(namespace) = namespaces.pop() else { continue };
+            if sender.blocking_send(Request { uid, namespace, connection }).is_err() {
+                return;
+            }
+        }
+    });
+    requests
+}

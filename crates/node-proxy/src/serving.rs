@@ -1,0 +1,137 @@
+//! Decides which pods are served. They are those that the catalog names for this node, once they have a network.
+
+use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+
+use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::NodeProxy;
+use crate::limits::REGISTRATION_TIMEOUT;
+use crate::pod;
+use crate::pods::Pod;
+
+/// The pods of this node.
+pub(crate) struct Serving {
+    node: Arc<NodeProxy>,
+    name: String,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+    state: Mutex<State>,
+}
+
+struct State {
+    served: BTreeMap<String, Served>,
+    /// Pods whose start waits for this proxy, and whether the helper knows their network namespace already.
+    starting: BTreeMap<String, bool>,
+    /// The first pods have copies until each has been tried once.
+    joining: Option<mpsc::Sender<()>>,
+}
+
+/// A pod that is served.
+struct Served {
+    pod: Arc<RwLock<Pod>>,
+    stop: CancellationToken,
+    task: JoinHandle<()>,
+}
+
+impl Serving {
+    /// Serves the pods of the Kubernetes node `name` until `stop` is canceled. `ready` is notified when the pods that run already
+    /// are served.
+    pub(crate) fn new(node: Arc<NodeProxy>, name: &str, ready: Arc<Notify>, stop: CancellationToken) -> Self {
+        // It is closed when the first pods have been tried, because each of them has a copy of the sender until then.
+        let (joining, mut joined) = mpsc::channel::<()>(1);
+        let tasks = TaskTracker::new();
+        tasks.spawn(async move {
+            joined.recv().await;
+            ready.notify_one();
+        });
+        let state = State { served: BTreeMap::new(), starting: BTreeMap::new(), joining: Some(joining) };
+        Self { node, name: name.to_owned(), stop, tasks, state: Mutex::new(state) }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts and stops serving pods after a change.
+    pub(crate) fn update(&self) {
+        let pods = self.node.pods();
+        let State { served, starting, joining } = &mut *self.state();
+        served.retain(|uid, served| {
+            let mut pod = served.pod.write().unwrap_or_else(PoisonError::into_inner);
+            let next = pods.all.get(uid).filter(|next| next.node == self.name && pod.continues_as(next));
+            match next {
+                Some(next) => pod.clone_from(next),
+                None => served.stop.cancel(),
+            }
+            next.is_some()
+        });
+        for (uid, pod) in pods.all.iter().filter(|(_, pod)| pod.node == self.name) {
+            let has_network = starting.get(uid).copied().unwrap_or(pod.address.is_some());
+            if has_network && !served.contains_key(uid) {
+                let (pod, stop) = (Arc::new(RwLock::new(pod.clone())), self.stop.child_token());
+                let serve =
+                    pod::serve(Arc::clone(&self.node), uid.clone(), Arc::clone(&pod), joining.clone(), stop.clone());
+                served.insert(uid.clone(), Served { pod, stop, task: self.tasks.spawn(serve) });
+            }
+        }
+        // Envoy in the pod serves the others.
+        for uid in starting.keys().filter(|uid| pods.all.get(*uid).is_some_and(|pod| pod.node != self.name)) {
+            self.node.joined.send_if_modified(|joined| joined.insert(uid.clone()));
+        }
+        *joining = None;
+        let services =
+            served.values().map(|served| served.pod.read().unwrap_or_else(PoisonError::into_inner).service.clone());
+        self.node.keep_identities(&services.collect());
+    }
+
+    /// Waits until a pod that starts is served. One that is not registered may start without the mesh, and joins later.
+    ///
+    /// # Errors
+    /// When the helper does not answer.
+    pub(crate) async fn admit(&self, uid: &str, namespace: OwnedFd) -> Result<(), String> {
+        let former = {
+            let mut state = self.state();
+            state.starting.insert(uid.to_owned(), false);
+            state.served.remove(uid)
+        };
+        if let Some(former) = former {
+            // The pod has lost its former network namespace.
+            former.stop.cancel();
+            let _ = former.task.await;
+        }
+        let entered = self.node.sockets.enter(uid, namespace).await;
+        self.state().starting.insert(uid.to_owned(), entered.is_ok());
+        self.update();
+        let mut joined = self.node.joined.subscribe();
+        let is_served = entered.is_ok()
+            && timeout(REGISTRATION_TIMEOUT, joined.wait_for(|joined| joined.contains(uid))).await.is_ok();
+        if entered.is_ok() && !is_served {
+            tracing::warn!(target: "agent::proxy", pod = uid, "a pod starts without the mesh, because it is not registered");
+        }
+        let is_ours = {
+            let mut state = self.state();
+            state.starting.remove(uid);
+            state.served.contains_key(uid)
+        };
+        if !is_ours {
+            self.node.joined.send_if_modified(|joined| joined.remove(uid));
+            // The helper forgets the namespace, which may be gone when the pod joins.
+            let _ = self.node.sockets.leave(uid).await;
+        }
+        self.update();
+        entered.map_err(|error| error.to_string())
+    }
+
+    /// Waits until no pod is served any more.
+    pub(crate) async fn end(&self) {
+        self.state().joining = None;
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+}

@@ -1,0 +1,255 @@
+//! Sockets in the network namespaces of pods, which the helper creates.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::io::{self, IoSlice, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::net::SocketAddrV4;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use rustix::net::{
+    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
+    SendFlags, SocketAddrUnix, SocketFlags, SocketType, connect, recvmsg, sendmsg, socket_with, sockopt,
+};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::task::spawn_blocking;
+
+use crate::limits::{HELPER_TIMEOUT, MESSAGE_BYTES_MAX};
+
+/// Sockets in one message.
+const SOCKETS_MAX: usize = 2;
+/// Beginning of a response after success. Others are the text of an error.
+pub(crate) const DONE: &str = "ok:";
+
+/// Task of the helper. Pods are named by their UID.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Task<'a> {
+    /// Redirect the connections of a pod, and return the listeners for outgoing and incoming ones.
+    Join(&'a str),
+    /// Return a socket that is not redirected.
+    Connect(&'a str),
+    /// Remove the redirection.
+    Leave(&'a str),
+    /// Return the callers from outside of the mesh.
+    Outside(&'a str),
+    /// Use the network namespace that comes with the message for a pod.
+    Enter(&'a str),
+    /// Return the listener for requests of the network plugin with its number, if the plugin is enabled.
+    Listen,
+    /// Run the network plugin for the pods of these namespaces; for none, do not run it. Nothing happens if another proxy has replaced
+    /// the listener with this number.
+    Install(u64, Vec<&'a str>),
+    /// Remove the network plugin with all its files, unless another proxy has replaced the listener with this number.
+    Uninstall(u64),
+}
+
+/// Returns whether a pod has a UID as API servers choose them. Nodes choose that of static pods, which cannot take part in the mesh.
+pub(crate) fn is_uid(text: &str) -> bool {
+    text.len() == 36 && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit())
+}
+
+impl<'a> Task<'a> {
+    /// Reads a request: the name of a task, a space and its argument.
+    pub(crate) fn parse(request: &'a str) -> Option<Self> {
+        let (name, argument) = request.split_once(' ')?;
+        let is_uid = is_uid(argument);
+        match name {
+            "join" if is_uid => Some(Self::Join(argument)),
+            "connect" if is_uid => Some(Self::Connect(argument)),
+            "leave" if is_uid => Some(Self::Leave(argument)),
+            "outside" if is_uid => Some(Self::Outside(argument)),
+            "enter" if is_uid => Some(Self::Enter(argument)),
+            "listen" => Some(Self::Listen),
+            "uninstall" => argument.parse().ok().map(Self::Uninstall),
+            "install" => {
+                let (listener, namespaces) = argument.split_once(' ')?;
+                let namespaces = namespaces.split(',').filter(|name| !name.is_empty()).collect();
+                Some(Self::Install(listener.parse().ok()?, namespaces))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Task<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Join(pod) => write!(f, "join {pod}"),
+            Self::Connect(pod) => write!(f, "connect {pod}"),
+            Self::Leave(pod) => write!(f, "leave {pod}"),
+            Self::Outside(pod) => write!(f, "outside {pod}"),
+            Self::Enter(pod) => write!(f, "enter {pod}"),
+            Self::Listen => f.write_str("listen "),
+            Self::Uninstall(listener) => write!(f, "uninstall {listener}"),
+            Self::Install(listener, namespaces) => write!(f, "install {listener} {}", namespaces.join(",")),
+        }
+    }
+}
+
+/// Connection to the helper. It is opened when it is needed.
+pub(crate) struct Sockets {
+    path: PathBuf,
+    connection: Arc<Mutex<Option<OwnedFd>>>,
+    /// Number of the listener for the network plugin, once there is one.
+    listener: OnceLock<u64>,
+}
+
+impl Sockets {
+    pub(crate) fn new(path: &Path) -> Self {
+        Self { path: path.to_owned(), connection: Arc::default(), listener: OnceLock::new() }
+    }
+
+    /// Returns the text and the sockets of the response.
+    async fn request(&self, task: Task<'_>, sent: Vec<OwnedFd>) -> io::Result<(String, Vec<OwnedFd>)> {
+        let (path, connection) = (self.path.clone(), Arc::clone(&self.connection));
+        let request = task.to_string();
+        spawn_blocking(move || {
+            let mut connection = connection.lock().unwrap_or_else(PoisonError::into_inner);
+            let open = match connection.take() {
+                Some(open) => open,
+                None => dial(&path, HELPER_TIMEOUT)?,
+            };
+            send(&open, request.as_bytes(), &sent)?;
+            let (response, sockets) = receive(&open)?;
+            // After an error of the connection, the next request opens another one.
+            *connection = Some(open);
+            match response.strip_prefix(DONE) {
+                Some(text) => Ok((text.to_owned(), sockets)),
+                None => Err(io::Error::other(response)),
+            }
+        })
+        .await?
+    }
+
+    async fn ask(&self, task: Task<'_>, sent: Vec<OwnedFd>) -> io::Result<Vec<OwnedFd>> {
+        self.request(task, sent).await.map(|(_, sockets)| sockets)
+    }
+
+    /// Returns the callers of a pod from outside of the mesh, with their new connections in the last hour.
+    pub(crate) async fn outside(&self, pod: &str) -> io::Result<Vec<(String, u64)>> {
+        let (text, _) = self.request(Task::Outside(pod), Vec::new()).await?;
+        let callers = text.split(',').filter_map(|caller| caller.split_once('='));
+        Ok(callers.filter_map(|(address, count)| Some((address.to_owned(), count.parse().ok()?))).collect())
+    }
+
+    /// Redirects the connections of a pod. Returns the listeners for its outgoing connections, and for those of other proxies.
+    pub(crate) async fn join(&self, pod: &str) -> io::Result<[TcpListener; 2]> {
+        let sockets = self.ask(Task::Join(pod), Vec::new()).await?;
+        let listeners: Vec<TcpListener> = sockets.into_iter().map(listener).collect::<io::Result<_>>()?;
+        listeners.try_into().map_err(|_| io::Error::other("unexpected response of the helper"))
+    }
+
+    /// Connects to an address as the pod. The connection is not redirected.
+    pub(crate) async fn connect(&self, pod: &str, address: SocketAddrV4) -> io::Result<TcpStream> {
+        let socket = self.ask(Task::Connect(pod), Vec::new()).await?.pop();
+        let socket = socket.ok_or_else(|| io::Error::other("unexpected response of the helper"))?;
+        TcpSocket::from_std_stream(socket.into()).connect(address.into()).await
+    }
+
+    /// Removes the redirection of a pod.
+    pub(crate) async fn leave(&self, pod: &str) -> io::Result<()> {
+        self.ask(Task::Leave(pod), Vec::new()).await.map(drop)
+    }
+
+    /// Uses a network namespace for a pod from now on. Without it, the namespace is that of the pod's processes.
+    pub(crate) async fn enter(&self, pod: &str, namespace: OwnedFd) -> io::Result<()> {
+        self.ask(Task::Enter(pod), vec![namespace]).await.map(drop)
+    }
+
+    /// Returns the listener for requests of the network plugin; `None` if there is no plugin.
+    pub(crate) async fn listen(&self) -> io::Result<Option<OwnedFd>> {
+        let (number, mut sockets) = self.request(Task::Listen, Vec::new()).await?;
+        if let Ok(number) = number.parse() {
+            self.listener.get_or_init(|| number);
+        }
+        Ok(sockets.pop())
+    }
+
+    /// Removes the network plugin with all its files, if this proxy has installed it.
+    pub(crate) async fn uninstall(&self) -> io::Result<()> {
+        let Some(listener) = self.listener.get() else { return Ok(()) };
+        self.ask(Task::Uninstall(*listener), Vec::new()).await.map(drop)
+    }
+
+    /// Runs the network plugin for the pods of these namespaces, once there is a listener.
+    pub(crate) async fn install(&self, namespaces: &BTreeSet<String>) -> io::Result<()> {
+        let Some(listener) = self.listener.get() else { return Ok(()) };
+        let namespaces = namespaces.iter().map(String::as_str).collect();
+        self.ask(Task::Install(*listener, namespaces), Vec::new()).await.map(drop)
+    }
+}
+
+fn listener(socket: OwnedFd) -> io::Result<TcpListener> {
+    TcpListener::from_std(socket.into())
+}
+
+/// Connects to a Unix socket. `timeout` is that of each response.
+pub(crate) fn dial(path: &Path, timeout: Duration) -> io::Result<OwnedFd> {
+    let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
+    sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(timeout))?;
+    connect(&socket, &SocketAddrUnix::new(path)?)?;
+    Ok(socket)
+}
+
+/// Sends a message with sockets.
+pub(crate) fn send(connection: &OwnedFd, message: &[u8], sockets: &[OwnedFd]) -> io::Result<()> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(SOCKETS_MAX))];
+    let mut ancillary = SendAncillaryBuffer::new(&mut space);
+    let sockets: Vec<_> = sockets.iter().map(AsFd::as_fd).collect();
+    if !sockets.is_empty() && !ancillary.push(SendAncillaryMessage::ScmRights(&sockets)) {
+        return Err(io::Error::other("too many sockets for one message"));
+    }
+    sendmsg(connection, &[IoSlice::new(message)], &mut ancillary, SendFlags::NOSIGNAL)?;
+    Ok(())
+}
+
+/// Receives a message with sockets. It is empty when the connection is closed.
+pub(crate) fn receive(connection: &OwnedFd) -> io::Result<(String, Vec<OwnedFd>)> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(SOCKETS_MAX))];
+    let mut ancillary = RecvAncillaryBuffer::new(&mut space);
+    let mut message = vec![0; MESSAGE_BYTES_MAX];
+    let received = recvmsg(connection, &mut [IoSliceMut::new(&mut message)], &mut ancillary, RecvFlags::CMSG_CLOEXEC)?;
+    message.truncate(received.bytes);
+    let mut sockets = Vec::new();
+    for part in ancillary.drain() {
+        if let RecvAncillaryMessage::ScmRights(received) = part {
+            sockets.extend(received);
+        }
+    }
+    Ok((String::from_utf8_lossy(&message).into_owned(), sockets))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_name_a_task_and_its_argument() {
+        let uid = "0f1e2d3c-0000-4000-8000-000000000001";
+        for task in [
+            Task::Join(uid),
+            Task::Connect(uid),
+            Task::Leave(uid),
+            Task::Outside(uid),
+            Task::Enter(uid),
+            Task::Listen,
+            Task::Uninstall(7),
+            Task::Install(7, vec!["a", "b"]),
+            Task::Install(7, Vec::new()),
+        ] {
+            assert_eq!(Task::parse(&task.to_string()), Some(task));
+        }
+        for wrong in [
+            "",
+            "join",
+            "join x",
+            "stop 0f1e2d3c-0000-4000-8000-000000000001",
+            "join ../../../../../../../../../../../../x",
+        ] {
+            assert_eq!(Task::parse(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The service mesh for pods.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Service mesh for pods. It needs no container in the pods and no restart.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct Mesh {
+    /// Connects the pods in all namespaces with the label `concord.dev/mesh=enabled` with mutual TLS, and enforces
+    /// intentions. Runs a privileged pod on each node.
+    pub enabled: bool,
+    /// Connections to these pods from outside of the mesh. They are not encrypted and not checked.
+    pub plaintext: Plaintext,
+    /// Network plugin for the nodes, chained after the existing ones.
+    pub cni: Cni,
+    /// Container image of Envoy, for pods with the annotation `concord.dev/proxy: envoy`.
+    pub envoy_image: String,
+}
+
+impl Default for Mesh {
+    fn default() -> Self {
+        let envoy_image = format!("docker.io/envoyproxy/envoy:distroless-v{}", model::ENVOY_VERSION);
+        Self { enabled: false, plaintext: Plaintext::default(), cni: Cni::default(), envoy_image }
+    }
+}
+
+/// Network plugin (CNI) that lets pods of the mesh start when they are connected with it.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct Cni {
+    /// Installs the plugin. Without it, pods join the mesh a second or two after their start.
+    pub enabled: bool,
+    /// Directory of the nodes with the programs of network plugins.
+    pub binary_directory: String,
+    /// Directory of the nodes with the configuration of network plugins.
+    pub configuration_directory: String,
+}
+
+impl Default for Cni {
+    fn default() -> Self {
+        Self {
+            enabled: true,
+            binary_directory: "/opt/cni/bin".to_owned(),
+            configuration_directory: "/etc/cni/net.d".to_owned(),
+        }
+    }
+}
+
+/// Connections to pods from outside of the mesh.
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+pub enum Plaintext {
+    /// They reach the pods.
+    #[default]
+    Allowed,
+    /// They are refused, except those from the node of the pod, such as kubelet probes.
+    Refused,
+}
+
+/// Returns the names of pods, as `NAMESPACE/NAME`, by their address.
+pub fn pod_names<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> BTreeMap<String, String> {
+    let name = |pod: &Pod| {
+        let address = pod.status.as_ref()?.pod_ip.clone()?;
+        Some((address, format!("{}/{}", pod.namespace()?, pod.name_any())))
+    };
+    pods.into_iter().filter_map(name).collect()
+}

@@ -1,0 +1,167 @@
+//! Mesh gateway: passes connections between datacenters on, without decrypting them. The server name of a connection determines its
+//! destination: an instance in this datacenter, or a gateway of another one.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use client::Client;
+use rustls::server::Acceptor;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::Proxy;
+use crate::accept::accept;
+use crate::instances::Instances;
+use crate::limits::{DESTINATION_IDLE, DESTINATIONS_MAX, HANDSHAKE_TIMEOUT, HELLO_BYTES_MAX};
+use crate::metrics::Purpose;
+use crate::monitor::Monitor;
+use crate::server_name::Destination;
+use crate::tunnel::{splice, tune};
+
+/// Accepts connections until `stop` is cancelled.
+pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, stop: CancellationToken) {
+    let destinations = Arc::new(Destinations {
+        client: proxy.client.clone(),
+        datacenter: proxy.datacenter.clone(),
+        known: Mutex::default(),
+    });
+    let monitor = proxy.monitor(Purpose::Public);
+    let handle = |stream, address| {
+        let (destinations, monitor) = (Arc::clone(&destinations), monitor.clone());
+        async move {
+            if let Err(cause) = handle(&destinations, &monitor, stream, address).await {
+                tracing::info!(target: "agent::proxy", %address, cause, "cannot pass a connection on");
+            }
+        }
+    };
+    accept(&proxy.connections, &socket, &stop, handle).await;
+}
+
+async fn handle(
+    destinations: &Destinations,
+    monitor: &Monitor,
+    mut caller: TcpStream,
+    address: SocketAddr,
+) -> Result<(), String> {
+    let mut record = monitor.begin(address);
+    tune(&caller).map_err(|error| error.to_string())?;
+    let hello = timeout(HANDSHAKE_TIMEOUT, read_hello(&mut caller)).await;
+    let Some(hello) = hello.map_err(|_| "the TLS handshake timed out")?? else {
+        return Ok(());
+    };
+    let destination = Destination::parse(&hello.server_name)
+        .ok_or_else(|| format!("{:?} is not the name of a service in the mesh", hello.server_name))?;
+    record.entry.server_name = hello.server_name;
+    let instances = destinations.find(&destination);
+    let candidates = instances.candidates().await;
+    if candidates.instances.is_empty() {
+        destinations.forget(&destination);
+        let Destination { service, datacenter, .. } = &destination;
+        return Err(match *datacenter == destinations.datacenter {
+            true => format!("{service} has no healthy instance in the mesh"),
+            false => format!("datacenter {datacenter} has no healthy mesh gateway"),
+        });
+    }
+    for instance in &candidates.instances {
+        match timeout(candidates.connect_timeout, connect(&instance.address, &hello.bytes)).await {
+            Ok(Ok(mut stream)) => {
+                record.connected(&instance.address);
+                // An end that breaks is the business of the applications.
+                let copied = splice(&mut caller, &mut stream).await;
+                record.add_bytes(hello.bytes.len() as u64, copied);
+                return Ok(());
+            }
+            Ok(Err(error)) => record.failed(&error.to_string()),
+            Err(_) => record.failed("timed out"),
+        }
+        instances.eject(&instance.address);
+    }
+    Err(format!("{} cannot be reached: {}", destination.service, record.entry.details))
+}
+
+/// Connects to an address and sends the first bytes.
+async fn connect(address: &str, first: &[u8]) -> io::Result<TcpStream> {
+    let mut stream = TcpStream::connect(address).await?;
+    tune(&stream)?;
+    stream.write_all(first).await?;
+    Ok(stream)
+}
+
+/// The first message of a TLS connection.
+struct Hello {
+    server_name: String,
+    /// All bytes that were read, to be passed on.
+    bytes: Vec<u8>,
+}
+
+/// Reads the first message; `None` if the connection is closed before it, as by health checks.
+async fn read_hello(stream: &mut TcpStream) -> Result<Option<Hello>, String> {
+    let (mut acceptor, mut bytes, mut chunk) = (Acceptor::default(), Vec::new(), vec![0; 4096]);
+    while bytes.len() < HELLO_BYTES_MAX {
+        let count = stream.read(&mut chunk).await.map_err(|error| error.to_string())?;
+        if count == 0 {
+            return if bytes.is_empty() { Ok(None) } else { Err("the TLS handshake is incomplete".to_owned()) };
+        }
+        bytes.extend_from_slice(&chunk[..count]);
+        let mut rest = &chunk[..count];
+        while !rest.is_empty() {
+            acceptor.read_tls(&mut rest).map_err(|error| error.to_string())?;
+        }
+        match acceptor.accept() {
+            Ok(Some(accepted)) => {
+                let server_name = accepted.client_hello().server_name().unwrap_or_default().to_owned();
+                return Ok(Some(Hello { server_name, bytes }));
+            }
+            Ok(None) => {}
+            Err((error, _)) => return Err(format!("TLS: {error}")),
+        }
+    }
+    Err(format!("the first TLS message is longer than {HELLO_BYTES_MAX} bytes"))
+}
+
+/// Instances of the services that were asked for lately.
+struct Destinations {
+    client: Client,
+    /// Datacenter of the gateway.
+    datacenter: String,
+    known: Mutex<HashMap<Destination, Followed>>,
+}
+
+struct Followed {
+    instances: Arc<Instances>,
+    used: Instant,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Destinations {
+    /// Returns the instances of a destination, which are followed from now on.
+    fn find(&self, destination: &Destination) -> Arc<Instances> {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        if let Some(followed) = known.get_mut(destination) {
+            followed.used = now;
+            return Arc::clone(&followed.instances);
+        }
+        known.retain(|_, followed| now.duration_since(followed.used) < DESTINATION_IDLE);
+        if known.len() >= DESTINATIONS_MAX
+            && let Some(oldest) = known.iter().min_by_key(|(_, it)| it.used).map(|(name, _)| name.clone())
+        {
+            known.remove(&oldest);
+        }
+        let (instances, task) =
+            Instances::behind_gateway(self.client.clone(), destination.clone(), self.datacenter.clone());
+        let task = AbortOnDropHandle::new(tokio::spawn(task));
+        known.insert(destination.clone(), Followed { instances: Arc::clone(&instances), used: now, _task: task });
+        instances
+    }
+
+    /// Stops following a destination without instances: anybody can ask for any name.
+    fn forget(&self, destination: &Destination) {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner).remove(destination);
+    }
+}

@@ -1,0 +1,275 @@
+//! Metrics of connections, under the names that Envoy has for them, so that the same dashboards and alerts work.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fmt::Write as _;
+use std::io;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+
+use http_body_util::Full;
+use hyper::body::{Bytes, Incoming};
+use hyper::header::CONTENT_TYPE;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use model::MeshTraffic;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::accept::accept;
+use crate::limits::HANDSHAKE_TIMEOUT;
+
+/// Format of the response: <https://prometheus.io/docs/instrumenting/exposition_formats/>.
+const TEXT_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// Counters of one listener.
+#[derive(Debug, Default)]
+pub struct Counters {
+    /// Connections that were accepted.
+    pub total: AtomicU64,
+    /// Connections that are open.
+    pub active: AtomicU64,
+    /// Bytes that callers have sent.
+    pub received: AtomicU64,
+    /// Bytes that were sent to callers.
+    pub sent: AtomicU64,
+    /// Callers that an intention allows.
+    pub allowed: AtomicU64,
+    /// Callers that no intention allows.
+    pub denied: AtomicU64,
+    /// Connections to the destination.
+    pub connected: AtomicU64,
+    /// Connections to the destination that failed.
+    pub failed: AtomicU64,
+}
+
+/// An open connection in the counters.
+pub struct Open(Arc<Counters>);
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.0.active.fetch_sub(1, Relaxed);
+    }
+}
+
+impl Counters {
+    /// Counts a connection until the returned value is dropped.
+    #[must_use]
+    pub fn open(self: &Arc<Self>) -> Open {
+        self.total.fetch_add(1, Relaxed);
+        self.active.fetch_add(1, Relaxed);
+        Open(Arc::clone(self))
+    }
+}
+
+/// Purpose of a listener, which determines its labels.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Purpose {
+    /// Connections of other proxies.
+    Public,
+    /// Connections of local applications to another service.
+    Upstream {
+        /// Name of the service or prepared query.
+        service: String,
+        /// Datacenter; empty for that of the agent.
+        datacenter: String,
+    },
+}
+
+/// Metrics of a program.
+#[derive(Debug, Default)]
+pub struct Metrics {
+    /// Counters of all listeners, by service and purpose.
+    counters: Mutex<BTreeMap<(String, Purpose), Arc<Counters>>>,
+    /// Connections by caller.
+    traffic: Mutex<MeshTraffic>,
+}
+
+/// Name, type and source of a metric.
+type Family = (&'static str, &'static str, fn(&Counters) -> &AtomicU64);
+
+const LISTENER_FAMILIES: [Family; 4] = [
+    ("envoy_tcp_downstream_cx_total", "counter", |counters| &counters.total),
+    ("envoy_tcp_downstream_cx_rx_bytes_total", "counter", |counters| &counters.received),
+    ("envoy_tcp_downstream_cx_tx_bytes_total", "counter", |counters| &counters.sent),
+    // Envoy reports open connections by listener address only.
+    ("envoy_tcp_downstream_cx_active", "gauge", |counters| &counters.active),
+];
+const CLUSTER_FAMILIES: [Family; 2] = [
+    ("envoy_cluster_upstream_cx_total", "counter", |counters| &counters.connected),
+    ("envoy_cluster_upstream_cx_connect_fail", "counter", |counters| &counters.failed),
+];
+const INTENTION_FAMILIES: [Family; 2] = [
+    ("envoy_rbac_allowed", "counter", |counters| &counters.allowed),
+    ("envoy_rbac_denied", "counter", |counters| &counters.denied),
+];
+
+impl Metrics {
+    /// Returns the counters of a listener of a service.
+    #[must_use]
+    pub fn of(&self, service: &str, purpose: Purpose) -> Arc<Counters> {
+        let mut all = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(all.entry((service.to_owned(), purpose)).or_default())
+    }
+
+    /// Counts a connection from one service to another, which was allowed or denied.
+    pub fn count_call(&self, source: &str, destination: &str, is_allowed: bool) {
+        let mut traffic = self.traffic.lock().unwrap_or_else(PoisonError::into_inner);
+        let calls = traffic.calls.entry((source.to_owned(), destination.to_owned())).or_default();
+        if is_allowed {
+            calls.allowed += 1;
+        } else {
+            calls.denied += 1;
+        }
+    }
+
+    /// Replaces the callers outside of the mesh, by their address and the called service.
+    pub fn set_outside(&self, outside: BTreeMap<(String, String), u64>) {
+        self.traffic.lock().unwrap_or_else(PoisonError::into_inner).outside = outside;
+    }
+
+    /// Returns all metrics in Prometheus's text format.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let all = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut text = String::new();
+        let mut write = |families: &[Family], labels: fn(&Purpose) -> Option<String>| {
+            for (name, kind, value) in families {
+                // Writing to a string does not fail.
+                let _ = writeln!(text, "# TYPE {name} {kind}");
+                for ((service, purpose), counters) in all.iter() {
+                    let Some(labels) = labels(purpose) else { continue };
+                    let value = value(counters).load(Relaxed);
+                    let _ = writeln!(
+                        text,
+                        "{name}{{local_cluster={service:?},consul_source_service={service:?},{labels}}} {value}"
+                    );
+                }
+            }
+        };
+        write(&LISTENER_FAMILIES, |purpose| Some(listener_labels(purpose)));
+        write(&CLUSTER_FAMILIES, |purpose| Some(cluster_labels(purpose)));
+        write(&INTENTION_FAMILIES, |purpose| {
+            (*purpose == Purpose::Public).then(|| "envoy_rbac_prefix=\"connect_authz\"".to_owned())
+        });
+        text + &self.traffic.lock().unwrap_or_else(PoisonError::into_inner).to_metrics()
+    }
+}
+
+fn listener_labels(purpose: &Purpose) -> String {
+    match purpose {
+        Purpose::Public => "envoy_tcp_prefix=\"public_listener\"".to_owned(),
+        Purpose::Upstream { service, datacenter } => format!(
+            "consul_upstream_service={service:?},consul_upstream_datacenter={datacenter:?},envoy_tcp_prefix=\"upstream\""
+        ),
+    }
+}
+
+fn cluster_labels(purpose: &Purpose) -> String {
+    match purpose {
+        Purpose::Public => "envoy_cluster_name=\"local_app\"".to_owned(),
+        Purpose::Upstream { service, datacenter } => format!(
+            "consul_destination_service={service:?},consul_destination_datacenter={datacenter:?},\
+             envoy_cluster_name={service:?}"
+        ),
+    }
+}
+
+/// Answers each HTTP request with the metrics, until `stop` is cancelled.
+pub async fn serve(metrics: Arc<Metrics>, socket: TcpListener, stop: CancellationToken) {
+    let handle = |stream, _| {
+        let (metrics, stop) = (Arc::clone(&metrics), stop.clone());
+        async move {
+            let answer = service_fn(|_: Request<Incoming>| {
+                let response = Response::builder().header(CONTENT_TYPE, TEXT_FORMAT);
+                let body = Full::new(Bytes::from(metrics.text()));
+                async { Ok::<_, Infallible>(response.body(body).unwrap_or_default()) }
+            });
+            let mut server = http1::Builder::new();
+            server.timer(TokioTimer::new()).header_read_timeout(HANDSHAKE_TIMEOUT);
+            // A client that breaks its connection does not matter.
+            let _ = stop.run_until_cancelled(server.serve_connection(TokioIo::new(stream), answer)).await;
+        }
+    };
+    accept(&TaskTracker::new(), &socket, &stop, handle).await;
+}
+
+/// A connection whose bytes are counted.
+pub(crate) struct Counted<'a, S> {
+    stream: &'a mut S,
+    counters: &'a Counters,
+    /// Bytes of this connection: read, and written.
+    bytes: &'a [AtomicU64; 2],
+}
+
+impl<'a, S> Counted<'a, S> {
+    pub(crate) fn new(stream: &'a mut S, counters: &'a Counters, bytes: &'a [AtomicU64; 2]) -> Self {
+        Self { stream, counters, bytes }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Counted<'_, S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let polled = Pin::new(&mut *self.stream).poll_read(context, buffer);
+        let count = (buffer.filled().len() - before) as u64;
+        self.bytes[0].fetch_add(count, Relaxed);
+        self.counters.received.fetch_add(count, Relaxed);
+        polled
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<'_, S> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let polled = Pin::new(&mut *self.stream).poll_write(context, bytes);
+        if let Poll::Ready(Ok(count)) = &polled {
+            self.bytes[1].fetch_add(*count as u64, Relaxed);
+            self.counters.sent.fetch_add(*count as u64, Relaxed);
+        }
+        polled
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metrics_have_the_names_and_labels_of_envoy() {
+        let metrics = Metrics::default();
+        let upstream = Purpose::Upstream { service: "db".to_owned(), datacenter: String::new() };
+        let open = metrics.of("web", upstream).open();
+        metrics.of("web", Purpose::Public).denied.fetch_add(2, Relaxed);
+        let text = metrics.text();
+        let source = "local_cluster=\"web\",consul_source_service=\"web\"";
+        let upstream = "consul_upstream_service=\"db\",consul_upstream_datacenter=\"\",envoy_tcp_prefix=\"upstream\"";
+        for line in [
+            format!("envoy_tcp_downstream_cx_total{{{source},{upstream}}} 1"),
+            format!("envoy_tcp_downstream_cx_active{{{source},{upstream}}} 1"),
+            format!("envoy_tcp_downstream_cx_total{{{source},envoy_tcp_prefix=\"public_listener\"}} 0"),
+            format!("envoy_rbac_denied{{{source},envoy_rbac_prefix=\"connect_authz\"}} 2"),
+        ] {
+            assert!(text.lines().any(|found| found == line), "{line} in\n{text}");
+        }
+        drop(open);
+        assert!(metrics.text().contains(&format!("envoy_tcp_downstream_cx_active{{{source},{upstream}}} 0")));
+    }
+}

@@ -1,0 +1,132 @@
+//! Observes the connections of a listener for metrics and the access log.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Instant, SystemTime};
+
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::access_log::{AccessLog, Entry};
+use crate::identity::Refusal;
+use crate::metrics::{Counted, Counters, Metrics, Open, Purpose};
+use crate::tunnel::copy;
+
+/// Metrics and access log of a listener. Cloning shares them.
+#[derive(Clone)]
+pub struct Monitor {
+    metrics: Arc<Metrics>,
+    counters: Arc<Counters>,
+    service: String,
+    log: AccessLog,
+    /// Name of the destination in the access log.
+    cluster: String,
+}
+
+impl Monitor {
+    /// Observes a listener of a service.
+    #[must_use]
+    pub fn new(metrics: &Arc<Metrics>, log: &AccessLog, service: &str, purpose: Purpose) -> Self {
+        let cluster = match &purpose {
+            Purpose::Public => "local_app".to_owned(),
+            Purpose::Upstream { service, .. } => service.clone(),
+        };
+        let counters = metrics.of(service, purpose);
+        Self { metrics: Arc::clone(metrics), counters, service: service.to_owned(), log: log.clone(), cluster }
+    }
+
+    /// Begins a connection.
+    pub(crate) fn begin(&self, remote: SocketAddr) -> Record {
+        let entry = Entry {
+            started: SystemTime::now(),
+            duration: Default::default(),
+            remote: remote.to_string(),
+            caller: String::new(),
+            server_name: String::new(),
+            upstream: String::new(),
+            cluster: self.cluster.clone(),
+            received: 0,
+            sent: 0,
+            details: String::new(),
+        };
+        let (monitor, bytes, since) = (self.clone(), Default::default(), Instant::now());
+        Record { _open: self.counters.open(), monitor, bytes, since, is_logged: true, entry }
+    }
+}
+
+/// An observed connection. It is written to the access log when it is dropped.
+pub(crate) struct Record {
+    monitor: Monitor,
+    _open: Open,
+    bytes: [AtomicU64; 2],
+    since: Instant,
+    is_logged: bool,
+    pub(crate) entry: Entry,
+}
+
+impl Record {
+    /// Notes that this service may connect.
+    pub(crate) fn allowed(&self, caller: &str) {
+        self.monitor.counters.allowed.fetch_add(1, Relaxed);
+        self.monitor.metrics.count_call(caller, &self.monitor.service, true);
+    }
+
+    /// Notes why a caller was refused.
+    pub(crate) fn refused(&mut self, refusal: &Refusal) {
+        if let Refusal::Denied { caller, service } = refusal {
+            self.monitor.counters.denied.fetch_add(1, Relaxed);
+            self.monitor.metrics.count_call(caller, service, false);
+        }
+        // Health checks would fill the log.
+        self.is_logged = !matches!(refusal, Refusal::Closed);
+        self.entry.details = refusal.to_string();
+    }
+
+    /// Notes that the destination was reached.
+    pub(crate) fn connected(&mut self, address: &str) {
+        self.monitor.counters.connected.fetch_add(1, Relaxed);
+        address.clone_into(&mut self.entry.upstream);
+    }
+
+    /// Notes that a destination was not reached.
+    pub(crate) fn failed(&mut self, cause: &str) {
+        self.monitor.counters.failed.fetch_add(1, Relaxed);
+        cause.clone_into(&mut self.entry.details);
+    }
+
+    /// Counts the bytes of a connection that was copied elsewhere: its first ones, and those of both directions.
+    pub(crate) fn add_bytes(&self, first: u64, copied: io::Result<(u64, u64)>) {
+        let (received, sent) = copied.unwrap_or_default();
+        let counters = &self.monitor.counters;
+        for (counter, own, count) in
+            [(&counters.received, &self.bytes[0], first + received), (&counters.sent, &self.bytes[1], sent)]
+        {
+            counter.fetch_add(count, Relaxed);
+            own.fetch_add(count, Relaxed);
+        }
+    }
+
+    /// Copies in both directions until both are closed, and counts the bytes of the caller.
+    pub(crate) async fn copy(
+        &self,
+        caller: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        destination: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    ) -> io::Result<(u64, u64)> {
+        copy(&mut Counted::new(caller, &self.monitor.counters, &self.bytes), destination).await
+    }
+}
+
+impl Drop for Record {
+    fn drop(&mut self) {
+        if !self.is_logged {
+            return;
+        }
+        self.monitor.log.write(|| Entry {
+            duration: self.since.elapsed(),
+            received: self.bytes[0].load(Relaxed),
+            sent: self.bytes[1].load(Relaxed),
+            ..self.entry.clone()
+        });
+    }
+}

@@ -1,0 +1,170 @@
+//! HTTPS server for the API server.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::IntoResponse as _;
+use axum::routing::post;
+use axum::serve::Listener;
+use bytes::Bytes;
+use rustls::ServerConfig;
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use crate::containers::Settings;
+use crate::review::review;
+
+/// Timeout for the TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Connections whose handshake is complete and that wait for the server.
+const WAITING_MAX: usize = 16;
+/// Largest request, bytes. Objects in Kubernetes have at most 1.5 MB.
+const REQUEST_BYTES_MAX: usize = 4 << 20;
+/// Pause when no connection can be accepted.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Returns the TLS settings with a certificate and its key, both as PEM.
+///
+/// # Errors
+/// When they are invalid or do not belong together.
+pub fn certificate(certificate: &str, key: &str) -> Result<Arc<ServerConfig>, String> {
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| error.to_string())?;
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
+    let certificates = certificates.map_err(|error| error.to_string())?;
+    let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    let config = builder.with_no_client_auth().with_single_cert(certificates, key);
+    config.map(Arc::new).map_err(|error| error.to_string())
+}
+
+/// Serves admission requests at `/pods` until the program ends. `tls` are the current TLS settings, and `settings`
+/// reads those of the cluster with the mesh, or why pods cannot join it.
+///
+/// # Errors
+/// When the server stops.
+pub async fn serve<F>(
+    socket: TcpListener,
+    tls: watch::Receiver<Arc<ServerConfig>>,
+    settings: impl Fn() -> F + Clone + Send + Sync + 'static,
+) -> io::Result<()>
+where
+    F: Future<Output = Result<Settings, String>> + Send,
+{
+    let handle = async move |body: Bytes| {
+        let response = match serde_json::from_slice(&body) {
+            Ok(request) => review(&request, settings().await),
+            Err(error) => Err(format!("invalid JSON: {error}")),
+        };
+        match response {
+            Ok(response) => ([(CONTENT_TYPE, "application/json")], response.to_string()).into_response(),
+            Err(cause) => (StatusCode::BAD_REQUEST, cause).into_response(),
+        }
+    };
+    let router = Router::new().route("/pods", post(handle)).layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX));
+    let address = socket.local_addr()?;
+    let (sender, streams) = mpsc::channel(WAITING_MAX);
+    tokio::spawn(accept(socket, tls, sender));
+    axum::serve(TlsListener { address, streams }, router).await
+}
+
+/// Accepts connections. Each handshake is a separate task, so that none delays another.
+async fn accept(
+    socket: TcpListener,
+    tls: watch::Receiver<Arc<ServerConfig>>,
+    sender: mpsc::Sender<(TlsStream<TcpStream>, SocketAddr)>,
+) {
+    while !sender.is_closed() {
+        let Ok((stream, address)) = socket.accept().await else {
+            sleep(RETRY).await;
+            continue;
+        };
+        let (acceptor, sender) = (TlsAcceptor::from(Arc::clone(&tls.borrow())), sender.clone());
+        tokio::spawn(async move {
+            match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
+                Ok(Ok(stream)) => drop(sender.send((stream, address)).await),
+                Ok(Err(error)) => tracing::warn!("TLS handshake with {address}: {error}"),
+                Err(_) => {}
+            }
+        });
+    }
+}
+
+/// Connections whose handshake is complete.
+struct TlsListener {
+    address: SocketAddr,
+    streams: mpsc::Receiver<(TlsStream<TcpStream>, SocketAddr)>,
+}
+
+impl Listener for TlsListener {
+    type Io = TlsStream<TcpStream>;
+    type Addr = SocketAddr;
+
+    async fn accept(&mut self) -> (Self::Io, Self::Addr) {
+        match self.streams.recv().await {
+            Some(accepted) => accepted,
+            None => std::future::pending().await,
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<Self::Addr> {
+        Ok(self.address)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::{ClientConfig, RootCertStore};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio_rustls::TlsConnector;
+
+    use super::*;
+
+    /// Sends a question over TLS. Returns the response with its head.
+    async fn ask(address: SocketAddr, root: CertificateDer<'static>, question: &str) -> String {
+        let mut roots = RootCertStore::empty();
+        roots.add(root).expect("a root");
+        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let builder = builder.with_safe_default_protocol_versions().expect("versions");
+        let client = TlsConnector::from(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()));
+        let stream = TcpStream::connect(address).await.expect("a connection");
+        let mut stream = client.connect("localhost".try_into().expect("a name"), stream).await.expect("a handshake");
+        let request = format!(
+            "POST /pods HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{question}",
+            question.len()
+        );
+        stream.write_all(request.as_bytes()).await.expect("sent");
+        let mut response = Vec::new();
+        // The server may close the connection without a TLS alert.
+        let _ = stream.read_to_end(&mut response).await;
+        String::from_utf8(response).expect("text")
+    }
+
+    #[tokio::test]
+    async fn questions_are_answered_over_tls() {
+        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
+        let config = certificate(&made.cert.pem(), &made.signing_key.serialize_pem()).expect("settings");
+        let socket = TcpListener::bind("127.0.0.1:0").await.expect("a socket");
+        let address = socket.local_addr().expect("an address");
+        let (_sender, tls) = watch::channel(config);
+        tokio::spawn(serve(socket, tls, async || Err("no mesh".to_owned())));
+        let question = r#"{"request": {"uid": "7", "object": {}}}"#;
+        let response = ask(address, made.cert.der().clone(), question).await;
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        for part in [r#""uid":"7""#, r#""allowed":false"#, r#""message":"no mesh""#] {
+            assert!(response.contains(part), "{response}");
+        }
+        let response = ask(address, made.cert.der().clone(), "{}").await;
+        assert!(response.starts_with("HTTP/1.1 400"), "{response}");
+    }
+}

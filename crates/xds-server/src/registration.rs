@@ -1,0 +1,98 @@
+//! The registration of a proxy: with this agent, or only in the catalog, as those of pods in Kubernetes.
+
+use std::sync::Arc;
+
+use model::{CheckServiceNode, NodeService, Token};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use xds::discovery::Node;
+use xds::limits::REGISTRATION_TIMEOUT;
+use xds::{InputKey, Proxy};
+
+use crate::Shared;
+use crate::follow::Followers;
+use crate::grpc::{Code, Status};
+
+/// Follows the registration of a proxy.
+pub(crate) struct Registration {
+    shared: Arc<Shared>,
+    id: String,
+    source: Source,
+}
+
+enum Source {
+    Agent(watch::Receiver<u64>),
+    Catalog(Followers),
+}
+
+impl Registration {
+    /// Follows the registration of the proxy that a request names. If its metadata has a `node_name`, it is registered in the
+    /// catalog, on that node, and the token must be valid for its service.
+    pub(crate) async fn new(shared: &Arc<Shared>, token: &Token, proxy: &Node) -> Result<Self, Status> {
+        let source = match proxy.metadata.as_ref().and_then(|metadata| metadata.text("node_name")) {
+            None => {
+                let mut changes = shared.local.watch();
+                changes.borrow_and_update();
+                Source::Agent(changes)
+            }
+            Some(node) => {
+                shared.authorize(token, &proxy.cluster).await?;
+                let mut followers = Followers::new(Arc::clone(shared), &proxy.cluster, token.clone());
+                let filter = format!("Node.Node == {node:?} and Service.ID == {:?}", proxy.id);
+                let (service, datacenter) = (proxy.cluster.clone(), String::new());
+                followers.follow([InputKey::Instances { service, datacenter, filter }].into());
+                Source::Catalog(followers)
+            }
+        };
+        Ok(Self { shared: Arc::clone(shared), id: proxy.id.clone(), source })
+    }
+
+    /// Returns the registration. Waits until a proxy is in the catalog.
+    pub(crate) async fn first(&mut self) -> Result<Proxy, Status> {
+        if let Source::Agent(_) = self.source {
+            return self.shared.local_proxy(&self.id);
+        }
+        let registered = async {
+            loop {
+                match self.next().await {
+                    Err(status) if status.code == Code::NotFound => {}
+                    found => return found,
+                }
+            }
+        };
+        match timeout(REGISTRATION_TIMEOUT, registered).await {
+            Ok(found) => found,
+            Err(_) => Err(self.missing()),
+        }
+    }
+
+    /// Waits for a change. Returns the new registration.
+    pub(crate) async fn next(&mut self) -> Result<Proxy, Status> {
+        match &mut self.source {
+            Source::Agent(changes) => {
+                if changes.changed().await.is_err() {
+                    return Err(Status::new(Code::Unavailable, "the agent stops"));
+                }
+                self.shared.local_proxy(&self.id)
+            }
+            Source::Catalog(followers) => loop {
+                // The proxy keeps its configuration while the catalog cannot be read.
+                if let Some((_, Some(document))) = followers.changes().await.pop() {
+                    let service = read(&document).ok_or_else(|| self.missing())?;
+                    return self.shared.proxy(service, Vec::new());
+                }
+            },
+        }
+    }
+
+    fn missing(&self) -> Status {
+        let text = format!("the catalog has no proxy with the ID {:?} that this token may read", self.id);
+        Status::new(Code::NotFound, text)
+    }
+}
+
+/// Reads the only instance in a response of `/v1/health/connect`.
+fn read(document: &[u8]) -> Option<Arc<NodeService>> {
+    let rows: Vec<CheckServiceNode> = serde_json::from_slice(document).ok()?;
+    Some(rows.into_iter().next()?.service)
+}

@@ -1,0 +1,309 @@
+//! Registers the pods of the service mesh in the catalog of each cluster with `spec.mesh.enabled`. The node proxies read them
+//! there.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use k8s_openapi::api::core::v1::{Namespace, Pod};
+use kube::api::Api;
+use kube::runtime::controller::{Action as Requeue, Config};
+use kube::runtime::events::EventType;
+use kube::runtime::reflector::{self, Store};
+use kube::runtime::{Controller, WatchStreamExt as _, watcher};
+use kube::{Resource as _, ResourceExt as _};
+use kubernetes_catalog::Instances;
+use kubernetes_catalog::node_access::{NodeServices, add_services};
+use kubernetes_catalog::pods::{LABEL, MESH, NODE, instances};
+use model::mesh_pod;
+use operator_api::ConsulCluster;
+use sidecar_injector::tokens::{self, AclServers};
+use thiserror::Error;
+use tokio::sync::mpsc;
+
+use crate::cluster::build::display_name;
+use crate::cluster::names::Names;
+use crate::connect::{ConnectError, connect};
+use crate::node_access::{AccessError, IssuerCache, NodeAccess};
+use crate::outside_callers;
+use crate::resources::ResourceContext;
+use crate::resources::context::{REQUEUE_FAILED, work};
+use crate::sync::watches::{Task, Watches};
+use crate::sync::{change_instances, read_instances};
+
+/// Interval for comparing pods and catalog when no change is reported.
+const REQUEUE_SETTLED: Duration = Duration::from_secs(60);
+/// Time for which changes are collected before a reconciliation.
+const DEBOUNCE: Duration = Duration::from_millis(100);
+/// Interval for reporting callers from outside of the mesh.
+const OUTSIDE_INTERVAL: Duration = Duration::from_secs(30);
+/// Timeout for the initial lists.
+const LISTS_MAX: Duration = Duration::from_secs(60);
+
+/// Error of a reconciliation.
+#[derive(Debug, Error)]
+enum MeshError {
+    #[error("the list of pods is not complete yet")]
+    NoFullList,
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error(transparent)]
+    Consul(#[from] client::Error),
+    #[error("cannot change the access of the node proxies: {0}")]
+    Access(#[from] AccessError),
+    #[error("{0}")]
+    Tokens(String),
+}
+
+/// Caches of pods, and of the namespaces that take part in the mesh.
+struct Lists {
+    pods: Store<Pod>,
+    /// None if the operator watches only one namespace.
+    namespaces: Option<Store<Namespace>>,
+    _tasks: Vec<Task>,
+}
+
+struct Context {
+    shell: Arc<ResourceContext>,
+    watches: Watches,
+    clusters: Store<ConsulCluster>,
+    lists: Mutex<Option<Arc<Lists>>>,
+    issuers: IssuerCache,
+    /// UIDs of clusters without registered pods.
+    clean: Mutex<BTreeSet<String>>,
+}
+
+impl Context {
+    /// Returns another cluster that already has a mesh: a pod can only take part in one.
+    fn rival(&self, cluster: &ConsulCluster) -> Option<String> {
+        let clusters = self.clusters.state();
+        let first = with_mesh(clusters.iter().map(|other| &**other)).filter(|first| age(first) < age(cluster))?;
+        Some(display_name(first))
+    }
+
+    /// Returns all known pods.
+    fn pods(&self) -> Vec<Arc<Pod>> {
+        let lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        lists.map(|lists| lists.pods.state()).unwrap_or_default()
+    }
+
+    /// Remembers whether a cluster has registered pods.
+    fn note(&self, uid: String, is_clean: bool) {
+        let mut clean = self.clean.lock().unwrap_or_else(PoisonError::into_inner);
+        if is_clean {
+            clean.insert(uid)
+        } else {
+            clean.remove(&uid)
+        };
+    }
+}
+
+/// Returns the node proxies of a cluster.
+fn proxies<'a>(names: &Names, pods: &'a [Arc<Pod>]) -> impl Iterator<Item = &'a Pod> + use<'a> {
+    let (namespace, labels) = (names.namespace.clone(), names.component_selector("mesh"));
+    pods.iter().map(|pod| &**pod).filter(move |pod| {
+        let has = |(key, value): (&String, &serde_json::Value)| pod.labels().get(key).is_some_and(|it| value == it);
+        pod.namespace().as_ref() == Some(&namespace) && labels.as_object().into_iter().flatten().all(has)
+    })
+}
+
+fn age(cluster: &ConsulCluster) -> impl Ord {
+    (cluster.creation_timestamp(), cluster.uid())
+}
+
+/// Returns the cluster whose mesh the pods join: the oldest one that has a mesh.
+pub(crate) fn with_mesh<'a>(clusters: impl IntoIterator<Item = &'a ConsulCluster>) -> Option<&'a ConsulCluster> {
+    clusters.into_iter().filter(|cluster| cluster.spec.mesh.enabled).min_by_key(|cluster| age(cluster))
+}
+
+/// Runs the controller until the program is stopped.
+pub async fn run(shell: Arc<ResourceContext>) {
+    let (watches, woken) = Watches::new(Arc::clone(&shell));
+    let woken = futures::stream::unfold(woken, |mut woken| async { woken.recv().await.map(|word| (word, woken)) });
+    let controller = Controller::new(shell.watched::<ConsulCluster>(), watcher::Config::default())
+        .with_config(Config::default().debounce(DEBOUNCE))
+        .reconcile_all_on(woken);
+    let clusters = controller.store();
+    let (lists, issuers, clean) = (Mutex::default(), IssuerCache::default(), Mutex::default());
+    let context = Context { shell, watches, clusters, lists, issuers, clean };
+    let context = Arc::new(context);
+    tokio::select! {
+        () = work(controller, reconcile, Arc::clone(&context)) => {}
+        () = report_outside_callers(&context) => {}
+    }
+}
+
+/// Keeps the callers from outside of the mesh in the status of all clusters. Never ends.
+async fn report_outside_callers(context: &Context) {
+    loop {
+        tokio::time::sleep(OUTSIDE_INTERVAL).await;
+        let pods = context.pods();
+        for cluster in context.clusters.state() {
+            let proxies =
+                proxies(&Names::of(&cluster), &pods).filter_map(|proxy| proxy.status.as_ref()?.pod_ip.clone());
+            let proxies: Vec<String> = proxies.collect();
+            if let Err(error) = outside_callers::report(&context.shell.client, &cluster, &proxies, &pods).await {
+                tracing::warn!("cannot report the callers from outside of the mesh: {error}");
+            }
+        }
+    }
+}
+
+async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::Result<Requeue> {
+    let uid = cluster.uid().unwrap_or_default();
+    let is_clean = || context.clean.lock().unwrap_or_else(PoisonError::into_inner).contains(&uid);
+    let rival = context.rival(&cluster).filter(|_| cluster.spec.mesh.enabled);
+    let is_enabled = cluster.spec.mesh.enabled && rival.is_none();
+    if cluster.spec.hibernate || cluster.spec.paused || cluster.metadata.deletion_timestamp.is_some() {
+        return Ok(Requeue::await_change());
+    }
+    if !is_enabled && is_clean() {
+        return Ok(if rival.is_some() { Requeue::requeue(REQUEUE_SETTLED) } else { Requeue::await_change() });
+    }
+    if let Some(rival) = rival {
+        let note = format!("the pods already belong to the mesh of the ConsulCluster {rival}: disable one of them");
+        context.shell.event(&*cluster, EventType::Warning, "OtherMesh", &note).await;
+    }
+    let outcome = synchronize(&context, &cluster, is_enabled).await;
+    context.note(uid, !is_enabled && outcome.is_ok());
+    let Err(error) = outcome else { return Ok(Requeue::requeue(REQUEUE_SETTLED)) };
+    if !is_enabled {
+        return Ok(Requeue::requeue(REQUEUE_SETTLED));
+    }
+    let is_ready = cluster.status.as_ref().is_some_and(|status| crate::cluster::status::is_true(status, "Ready"));
+    // Without these keys, no proxy becomes ready.
+    let is_lasting = matches!(error, MeshError::Access(AccessError::Keys(_)));
+    if is_ready || is_lasting {
+        let note = format!("cannot register the pods of the mesh: {error}");
+        context.shell.event(&*cluster, EventType::Warning, "MeshNotCurrent", &note).await;
+    }
+    Ok(Requeue::requeue(REQUEUE_FAILED))
+}
+
+/// Registers and deregisters pods, so that the catalog has exactly those of the mesh. With ACLs, the proxy of a node can get the
+/// certificate of a service before the first pod of this service is registered there, and until the last one is deregistered.
+async fn synchronize(context: &Context, cluster: &ConsulCluster, is_enabled: bool) -> Result<(), MeshError> {
+    let kube = &context.shell.client;
+    let consul = connect(kube, &Names::of(cluster)).await?;
+    let (pods, mut wanted) =
+        if is_enabled { wanted(context).await.ok_or(MeshError::NoFullList)? } else { <(Vec<_>, Instances)>::default() };
+    if !cluster.spec.mesh.cni.enabled {
+        // The node proxies remove their network plugin.
+        wanted.remove(mesh_pod::NAMESPACES);
+    }
+    let registered = read_instances(&consul, NODE, MESH).await?;
+    let access = NodeAccess { kube, consul: &consul, cluster };
+    if !is_enabled || !cluster.spec.acl.enabled {
+        change_instances(&consul, NODE, &wanted, &registered).await?;
+        if cluster.spec.acl.enabled {
+            synchronize_tokens(kube, &consul, cluster, &pods).await?;
+            access.remove().await?;
+        }
+        return Ok(());
+    }
+    let all = context.pods();
+    // Nodes without services have a policy too, so that their proxies can log in.
+    let nodes = proxies(&Names::of(cluster), &all).filter_map(|proxy| proxy.spec.as_ref()?.node_name.clone());
+    let mut after: NodeServices = nodes.map(|node| (node, BTreeSet::new())).collect();
+    add_services(&mut after, &wanted);
+    let mut before = after.clone();
+    add_services(&mut before, &registered.0);
+    let extended = access.ensure(&before, &context.issuers).await;
+    if extended.is_err() {
+        // New pods would have no certificate. The others stay current.
+        wanted.retain(|id, new| registered.0.get(id).is_some_and(|old| old.name == new.name));
+    }
+    change_instances(&consul, NODE, &wanted, &registered).await?;
+    synchronize_tokens(kube, &consul, cluster, &pods).await?;
+    extended?;
+    if before != after {
+        access.ensure(&after, &context.issuers).await?;
+    }
+    Ok(())
+}
+
+/// Keeps a token for each pod with Envoy.
+async fn synchronize_tokens(
+    kube: &kube::Client,
+    consul: &client::Client,
+    cluster: &ConsulCluster,
+    pods: &[Arc<Pod>],
+) -> Result<(), MeshError> {
+    let spec = &cluster.spec;
+    let primary_datacenter = spec.federation.primary_datacenter.as_deref().unwrap_or_default();
+    let servers = AclServers { consul, datacenter: &spec.datacenter, primary_datacenter };
+    tokens::synchronize(kube, &servers, pods).await.map_err(MeshError::Tokens)
+}
+
+/// Returns all pods in the mesh with their instances; `None` while the initial lists are incomplete.
+async fn wanted(context: &Context) -> Option<(Vec<Arc<Pod>>, Instances)> {
+    let services = context.watches.full_list().await?;
+    let lists = Arc::clone(
+        context
+            .lists
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get_or_insert_with(|| Arc::new(start_lists(&context.shell, &context.watches.waker()))),
+    );
+    let ready = async {
+        lists.pods.wait_until_ready().await.ok()?;
+        match &lists.namespaces {
+            Some(namespaces) => namespaces.wait_until_ready().await.ok(),
+            None => Some(()),
+        }
+    };
+    tokio::time::timeout(LISTS_MAX, ready).await.ok()??;
+    let namespaces: BTreeSet<String> = match &lists.namespaces {
+        Some(namespaces) => namespaces.state().iter().map(|namespace| namespace.name_any()).collect(),
+        None => context.shell.namespace.iter().cloned().collect(),
+    };
+    let mut pods = lists.pods.state();
+    pods.retain(|pod| pod.namespace().is_some_and(|namespace| namespaces.contains(&namespace)));
+    let instances = instances(&pods, &services, &namespaces);
+    Some((pods, instances))
+}
+
+fn start_lists(shell: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {
+    let (pods, writer) = reflector::store();
+    let events = watcher(shell.watched::<Pod>(), watcher::Config::default()).default_backoff().modify(shrink);
+    let mut tasks = vec![notify(events.reflect(writer).map_ok(drop), wake)];
+    let namespaces = shell.namespace.is_none().then(|| {
+        let (namespaces, writer) = reflector::store();
+        let labeled = watcher::Config::default().labels(&format!("{}={}", LABEL.0, LABEL.1));
+        let events = watcher(Api::<Namespace>::all(shell.client.clone()), labeled).default_backoff().reflect(writer);
+        tasks.push(notify(events.map_ok(drop), wake));
+        namespaces
+    });
+    Lists { pods, namespaces, _tasks: tasks }
+}
+
+/// Removes the large parts of a pod that are not needed.
+fn shrink(pod: &mut Pod) {
+    pod.meta_mut().managed_fields = None;
+    let Some(spec) = pod.spec.as_mut() else { return };
+    (spec.volumes, spec.init_containers, spec.affinity) = (None, None, None);
+    for container in &mut spec.containers {
+        (container.env, container.env_from, container.volume_mounts) = (None, None, None);
+    }
+}
+
+/// Sends a notification after each change.
+fn notify(
+    changes: impl futures::Stream<Item = Result<(), watcher::Error>> + Send + 'static,
+    wake: &mpsc::Sender<()>,
+) -> Task {
+    let wake = wake.clone();
+    Task(tokio::spawn(async move {
+        futures::pin_mut!(changes);
+        while let Some(change) = changes.next().await {
+            match change {
+                // A notification is already pending.
+                Ok(()) => {
+                    let _ = wake.try_send(());
+                }
+                Err(error) => tracing::warn!("watching the pods of the mesh: {error}"),
+            }
+        }
+    }))
+}

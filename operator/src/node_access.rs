@@ -1,0 +1,158 @@
+//! Access of the node proxies to Consul: keeps the objects of `kubernetes_catalog::node_access` in a cluster with ACLs.
+
+use std::time::{Duration, Instant};
+
+use client::QueryOptions;
+use k8s_openapi::api::core::v1::Pod;
+use kube::Client;
+use kube::api::{Api, ListParams};
+use kubernetes_catalog::node_access::{
+    AclChange, AclObjects, METHOD, NodeServices, auth_method, changes, present_policies, present_rules, wanted,
+};
+use model::Json;
+use operator_api::ConsulCluster;
+use thiserror::Error;
+use tokio::sync::Mutex;
+
+use crate::cluster::names::Names;
+use crate::secrets::acl;
+
+/// Interval for reading the keys of the API server.
+const KEYS_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Error of a change to the access of the node proxies.
+#[derive(Debug, Error)]
+pub enum AccessError {
+    /// The API server refused the request.
+    #[error("Kubernetes API: {0}")]
+    Kube(#[from] kube::Error),
+    /// The API server does not publish the keys with which it signs the tokens of ServiceAccounts.
+    #[error("cannot read the keys for tokens of ServiceAccounts from the Kubernetes API (/openid/v1/jwks): {0}")]
+    Keys(String),
+    /// The tokens are still needed.
+    #[error("node proxies are still running")]
+    InUse,
+    /// Consul refused the request.
+    #[error(transparent)]
+    Consul(#[from] client::Error),
+}
+
+/// Issuer of ServiceAccount tokens, with its public keys in PEM format.
+#[derive(Clone)]
+struct Issuer {
+    name: String,
+    keys: Vec<String>,
+}
+
+/// Issuer with the time at which it was read.
+#[derive(Default)]
+pub struct IssuerCache(Mutex<Option<(Instant, Issuer)>>);
+
+impl IssuerCache {
+    async fn get(&self, kube: &Client) -> Result<Issuer, AccessError> {
+        let mut cached = self.0.lock().await;
+        if let Some((_, issuer)) = cached.as_ref().filter(|(read, _)| read.elapsed() < KEYS_INTERVAL) {
+            return Ok(issuer.clone());
+        }
+        let issuer = read_issuer(kube).await?;
+        *cached = Some((Instant::now(), issuer.clone()));
+        Ok(issuer)
+    }
+}
+
+async fn read_issuer(kube: &Client) -> Result<Issuer, AccessError> {
+    let read = async |path: &str| {
+        let request = http::Request::get(path).body(Vec::new());
+        let request = request.map_err(|error| AccessError::Keys(error.to_string()))?;
+        kube.request_text(request).await.map_err(|error| AccessError::Keys(error.to_string()))
+    };
+    let about: Json = serde_json::from_str(&read("/.well-known/openid-configuration").await?)
+        .map_err(|error| AccessError::Keys(error.to_string()))?;
+    let keys = jwt::Keys::from_jwks(read("/openid/v1/jwks").await?.as_bytes());
+    let mut keys = keys.map_err(|error| AccessError::Keys(error.to_string()))?.to_pem();
+    keys.sort();
+    Ok(Issuer { name: about["issuer"].as_str().unwrap_or_default().to_owned(), keys })
+}
+
+/// Access of the node proxies of one cluster.
+pub struct NodeAccess<'a> {
+    /// Kubernetes client.
+    pub kube: &'a Client,
+    /// Client of a server, with the management token.
+    pub consul: &'a client::Client,
+    /// The cluster.
+    pub cluster: &'a ConsulCluster,
+}
+
+impl NodeAccess<'_> {
+    /// Lets the proxy of each node get certificates for the services of this node, and for no others.
+    ///
+    /// # Errors
+    /// Fails when a server or the API server refuses a request.
+    pub async fn ensure(&self, services: &NodeServices, issuers: &IssuerCache) -> Result<(), AccessError> {
+        let issuer = issuers.get(self.kube).await?;
+        let account = Names::of(self.cluster).mesh_account();
+        let method = auth_method(&account, &issuer.name, &issuer.keys);
+        match acl::read(self.consul, &["auth-method", METHOD]).await? {
+            Some(old) if old["Config"] == method["Config"] => {}
+            Some(_) => drop(self.consul.acl_put(&["auth-method", METHOD], &method, "").await?),
+            None => drop(self.consul.acl_put(&["auth-method"], &method, "").await?),
+        }
+        let (policies, rules) = wanted(&account, &self.cluster.spec.datacenter, services);
+        self.ensure_policies(&policies).await?;
+        let present = self.consul.acl_read(&["binding-rules"], &[("authmethod", METHOD)], &consistent("")).await?;
+        self.apply("binding-rule", changes(&rules, &present_rules(&present)), "").await
+    }
+
+    /// Deletes the auth method, with the tokens that it has created, and the policies.
+    ///
+    /// # Errors
+    /// Fails when a server refuses a request, and while node proxies still run: they need their tokens until the end.
+    pub async fn remove(&self) -> Result<(), AccessError> {
+        if !self.proxies().await?.is_empty() {
+            return Err(AccessError::InUse);
+        }
+        if acl::read(self.consul, &["auth-method", METHOD]).await?.is_some() {
+            self.consul.acl_delete(&["auth-method", METHOD], "").await?;
+        }
+        self.ensure_policies(&AclObjects::new()).await
+    }
+
+    /// Returns the pods of the node proxies.
+    async fn proxies(&self) -> kube::Result<Vec<Pod>> {
+        let names = Names::of(self.cluster);
+        let pods: Api<Pod> = Api::namespaced(self.kube.clone(), &names.namespace);
+        Ok(pods.list(&ListParams::default().labels(&names.mesh_query())).await?.items)
+    }
+
+    /// Policies belong to the primary datacenter. It is only asked if something must change, because it can be unreachable.
+    async fn ensure_policies(&self, wanted: &AclObjects) -> Result<(), AccessError> {
+        let federation = &self.cluster.spec.federation;
+        let primary = federation.primary_datacenter.as_deref().filter(|_| federation.follows()).unwrap_or_default();
+        let mut found = changes(wanted, &self.policies("").await?);
+        if !found.is_empty() && !primary.is_empty() {
+            found = changes(wanted, &self.policies(primary).await?);
+        }
+        self.apply("policy", found, primary).await
+    }
+
+    async fn policies(&self, datacenter: &str) -> Result<AclObjects, AccessError> {
+        let list = self.consul.acl_read(&["policies"], &[], &consistent(datacenter)).await?;
+        Ok(present_policies(&list, &self.cluster.spec.datacenter))
+    }
+
+    async fn apply(&self, kind: &str, changes: Vec<AclChange>, datacenter: &str) -> Result<(), AccessError> {
+        for change in changes {
+            match change {
+                AclChange::Create(object) => drop(self.consul.acl_put(&[kind], &object, datacenter).await?),
+                AclChange::Update(id, object) => drop(self.consul.acl_put(&[kind, &id], &object, datacenter).await?),
+                AclChange::Delete(id) => self.consul.acl_delete(&[kind, &id], datacenter).await?,
+            }
+        }
+        Ok(())
+    }
+}
+
+fn consistent(datacenter: &str) -> QueryOptions {
+    QueryOptions { consistent: true, datacenter: datacenter.to_owned(), ..QueryOptions::default() }
+}

@@ -1,0 +1,200 @@
+//! Test of pods that run Envoy as a sidecar container, and of their calls to pods with a node proxy.
+
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+
+use crate::cluster::seconds;
+use crate::environment::Environment;
+use crate::kubectl::{Kubectl, wait_for};
+use crate::mesh::{CHANGED_MAX, SERVER, disable_mesh, meshed_namespace, set_mesh};
+
+const NAMESPACE: &str = "orders";
+const OPERATOR: &[&str] = &["-n", "concord-system", "deployment/concord-operator"];
+/// Annotations that ask for Envoy, each in one of its two forms.
+const OWN: (&str, &str) = ("concord.dev/proxy", "envoy");
+const CONSUL_K8S: (&str, &str) = ("consul.hashicorp.com/connect-inject", "true");
+const UPSTREAMS: (&str, &str) = ("consul.hashicorp.com/connect-service-upstreams", "api:1234,plain:1235");
+
+/// Returns the template of a pod that runs a shell command.
+fn template(environment: &Environment, name: &str, annotations: &[(&str, &str)], line: &str) -> Value {
+    let annotations: serde_json::Map<String, Value> =
+        annotations.iter().map(|(name, value)| ((*name).to_owned(), (*value).into())).collect();
+    let container = json!({
+        "name": "main", "image": environment.shell_image, "imagePullPolicy": "IfNotPresent",
+        "command": ["sh", "-c", line], "ports": [{"containerPort": 8080}],
+    });
+    json!({
+        "metadata": {"labels": {"app": name}, "annotations": annotations},
+        "spec": {"terminationGracePeriodSeconds": 1, "containers": [container]},
+    })
+}
+
+fn deployment(environment: &Environment, name: &str, annotations: &[(&str, &str)]) -> Value {
+    json!({
+        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name, "namespace": NAMESPACE},
+        "spec": {
+            "selector": {"matchLabels": {"app": name}},
+            "template": template(environment, name, annotations, SERVER),
+        },
+    })
+}
+
+fn declared(cluster: &str, kind: &str, name: &str, mut spec: Value) -> String {
+    spec["cluster"] = json!({"name": cluster});
+    json!({"apiVersion": "concord.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec}).to_string()
+}
+
+/// Calls an address from a pod. Returns the address that the called program sees.
+fn call(kubectl: &Kubectl, from: &str, address: &str) -> Result<String> {
+    let line = format!("timeout 10 wget -q -O - http://{address}/cgi-bin/caller 2>&1");
+    let seen = kubectl.run(&["exec", "-n", NAMESPACE, &format!("deploy/{from}"), "--", "sh", "-c", &line])?;
+    Ok(seen.trim().trim_start_matches("[::ffff:").trim_end_matches(']').to_owned())
+}
+
+/// Starts pods with and without Envoy, calls in both directions, denies a path, and runs a Job and a pod without the operator.
+pub fn on_request(environment: &Environment) -> Result<()> {
+    let kubectl = &environment.kubectl;
+    set_mesh(kubectl, &json!({"enabled": true, "envoyImage": environment.envoy_image}))?;
+    let protocol = json!({"kind": "service-defaults", "name": "api", "entry": {"Protocol": "http"}});
+    kubectl.apply(&declared("consul", "ConsulConfigEntry", "api", protocol))?;
+    let service = json!({
+        "apiVersion": "v1", "kind": "Service", "metadata": {"name": "api", "namespace": NAMESPACE},
+        "spec": {"selector": {"app": "api"}, "ports": [{"port": 80, "targetPort": 8080}]},
+    });
+    let start = Instant::now();
+    for object in [
+        &meshed_namespace(NAMESPACE),
+        &service,
+        &deployment(environment, "api", &[OWN]),
+        &deployment(environment, "web", &[CONSUL_K8S, UPSTREAMS]),
+        &deployment(environment, "plain", &[]),
+    ] {
+        kubectl.apply(&object.to_string())?;
+    }
+    kubectl.run(&["wait", "-n", NAMESPACE, "--for=condition=Available", "deployment", "--all", "--timeout=120s"])?;
+    environment.figures.ours("pods with Envoy as a sidecar container, from nothing to ready", seconds(start.elapsed()));
+
+    // Envoy connects to the program in its pod through the loopback interface, a node proxy uses the address of the pod.
+    for (from, address) in [("web", "127.0.0.1:1234"), ("plain", "api")] {
+        wait_for(&format!("{from} calls api through Envoy"), CHANGED_MAX, || {
+            Ok((call(kubectl, from, address)? == "127.0.0.1").then_some(()))
+        })?;
+    }
+    let plain =
+        kubectl.run(&["get", "pods", "-n", NAMESPACE, "-l", "app=plain", "-o", "jsonpath={.items[0].status.podIP}"])?;
+    wait_for("web calls plain through its node proxy", CHANGED_MAX, || {
+        Ok((call(kubectl, "web", "127.0.0.1:1235")? == plain).then_some(()))
+    })?;
+    path_denied(kubectl)?;
+    job_completes(environment)?;
+    independent_of_the_operator(environment)?;
+
+    kubectl.run(&["delete", "consulconfigentry/api"])?;
+    kubectl.run(&["delete", "namespace", NAMESPACE, "--timeout=180s"])?;
+    disable_mesh(kubectl)
+}
+
+fn path_denied(kubectl: &Kubectl) -> Result<()> {
+    let permissions = json!([
+        {"action": "deny", "http": {"pathPrefix": "/private"}},
+        {"action": "allow", "http": {"pathPrefix": "/"}},
+    ]);
+    let intention = json!({"source": "web", "destination": "api", "permissions": permissions});
+    kubectl.apply(&declared("consul", "ConsulIntention", "web-to-api", intention))?;
+    let line = "timeout 10 wget -q -O - http://127.0.0.1:1234/private 2>&1 || true";
+    wait_for("an intention to deny a path", CHANGED_MAX, || {
+        let response = kubectl.run(&["exec", "-n", NAMESPACE, "deploy/web", "--", "sh", "-c", line])?;
+        Ok(response.contains("403").then_some(()))
+    })?;
+    call(kubectl, "web", "127.0.0.1:1234").context("other paths are allowed")?;
+    kubectl.run(&["delete", "consulintention/web-to-api"]).map(drop)
+}
+
+fn job_completes(environment: &Environment) -> Result<()> {
+    let line = "wget -q -O - http://127.0.0.1:1234/cgi-bin/caller";
+    let mut template = template(environment, "once", &[OWN, UPSTREAMS], line);
+    template["spec"]["restartPolicy"] = "Never".into();
+    let job = json!({
+        "apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "once", "namespace": NAMESPACE},
+        "spec": {"backoffLimit": 0, "template": template},
+    });
+    environment.kubectl.apply(&job.to_string())?;
+    let complete = ["wait", "-n", NAMESPACE, "--for=condition=Complete", "job/once", "--timeout=180s"];
+    environment.kubectl.run(&complete).context("the first call of the Job goes through Envoy").map(drop)
+}
+
+/// Checks that a pod without the annotation starts while the operator is down, and that another one is refused.
+fn independent_of_the_operator(environment: &Environment) -> Result<()> {
+    let kubectl = &environment.kubectl;
+    let scale = |replicas: &str| kubectl.run(&[&["scale", replicas], OPERATOR].concat());
+    scale("--replicas=0")?;
+    let stopped = wait_for("no operator", CHANGED_MAX, || {
+        let pods = kubectl.run(&["get", "pods", "-n", "concord-system", "-o", "name"])?;
+        Ok((!pods.contains("concord-operator")).then_some(()))
+    });
+    let pod = |name: &str, annotations: &[(&str, &str)]| {
+        let mut pod = template(environment, name, annotations, SERVER);
+        (pod["apiVersion"], pod["kind"]) = ("v1".into(), "Pod".into());
+        (pod["metadata"]["name"], pod["metadata"]["namespace"]) = (name.into(), NAMESPACE.into());
+        pod.to_string()
+    };
+    let refused = kubectl.apply(&pod("with-envoy", &[OWN]));
+    let independent = kubectl.apply(&pod("without-envoy", &[])).and_then(|_| {
+        kubectl.run(&["wait", "-n", NAMESPACE, "--for=condition=Ready", "pod/without-envoy", "--timeout=180s"])
+    });
+    scale("--replicas=2")?;
+    stopped?;
+    independent.context("a pod without the annotation depends on the operator")?;
+    ensure!(refused.is_err(), "a pod started without the Envoy that it asked for");
+    kubectl.run(&[&["rollout", "status", "--timeout=180s"], OPERATOR].concat())?;
+    wait_for("the webhook is back", CHANGED_MAX, || Ok(kubectl.apply(&pod("with-envoy", &[OWN])).ok()))?;
+    Ok(())
+}
+
+/// Runs Envoy in a cluster with ACLs: each pod gets a token of its service, which ends with the pod.
+pub fn with_acls(environment: &Environment) -> Result<()> {
+    const CLUSTER: &str = "secured";
+    let kubectl = &environment.kubectl;
+    let spec = json!({
+        "server": {"replicas": 1, "storage": {"ephemeral": true}},
+        "acl": {"enabled": true},
+        "mesh": {"enabled": true, "envoyImage": environment.envoy_image},
+    });
+    let metadata = json!({"name": CLUSTER});
+    let cluster =
+        json!({"apiVersion": "concord.dev/v1alpha1", "kind": "ConsulCluster", "metadata": metadata, "spec": spec});
+    let intention = json!({"source": "web", "destination": "api", "action": "allow"});
+    for object in [
+        cluster.to_string(),
+        declared(CLUSTER, "ConsulIntention", "web-to-api", intention),
+        meshed_namespace(NAMESPACE).to_string(),
+        deployment(environment, "api", &[OWN]).to_string(),
+        deployment(environment, "web", &[OWN, UPSTREAMS]).to_string(),
+    ] {
+        kubectl.apply(&object)?;
+    }
+    let wait = ["wait", "-n", NAMESPACE, "--for=condition=Available", "deployment", "--all", "--timeout=180s"];
+    kubectl.run(&wait)?;
+    wait_for("web calls api through Envoy", CHANGED_MAX, || {
+        Ok((call(kubectl, "web", "127.0.0.1:1234")? == "127.0.0.1").then_some(()))
+    })?;
+    let template = "go-template={{.data.token | base64decode}}";
+    let token = kubectl.run(&["get", "secret", &format!("{CLUSTER}-bootstrap-acl-token"), "-o", template])?;
+    let token = format!("-token={token}");
+    let tokens = || {
+        let list = ["exec", "secured-server-0", "--", "/bin/consul", "acl", "token", "list", "-format=json", &token];
+        let tokens: Vec<Value> = serde_json::from_str(&kubectl.run(&list)?)?;
+        let of_envoy = |token: &Value| token["Description"].as_str().is_some_and(|text| text.contains("Envoy"));
+        let service = |token: &Value| token["ServiceIdentities"][0]["ServiceName"].clone();
+        anyhow::Ok(tokens.iter().filter(|token| of_envoy(token)).map(service).collect::<Vec<Value>>())
+    };
+    let found = tokens()?;
+    ensure!(found.len() == 2 && found.contains(&"web".into()) && found.contains(&"api".into()), "{found:?}");
+    kubectl.run(&["delete", "namespace", NAMESPACE, "--timeout=180s"])?;
+    wait_for("no tokens without pods", CHANGED_MAX, || Ok(tokens()?.is_empty().then_some(())))?;
+    kubectl
+        .run(&["delete", "consulintention/web-to-api", &format!("consulcluster/{CLUSTER}"), "--timeout=180s"])
+        .map(drop)
+}

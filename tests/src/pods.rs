@@ -1,0 +1,116 @@
+//! Simulated pods: processes in network namespaces and cgroups of their own, as a Kubernetes node has them. Requires root.
+
+use std::fs::{self, File};
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use nix::sched::{CloneFlags, setns};
+
+/// A pod. It ends when it is dropped.
+pub struct Pod {
+    /// UID, as Kubernetes gives it to pods.
+    pub uid: String,
+    /// Address of the pod.
+    pub address: Ipv4Addr,
+    process: Child,
+    /// A process that has ended, but which its parent has not waited for, as many pods have.
+    ended: Child,
+    cgroup: PathBuf,
+}
+
+impl Drop for Pod {
+    fn drop(&mut self) {
+        // The process may have ended.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+        let _ = self.ended.wait();
+        let _ = fs::remove_dir(&self.cgroup);
+    }
+}
+
+impl Pod {
+    fn new(address: Ipv4Addr) -> Self {
+        let uid = uuid();
+        let mut ended = Command::new("cat").stdin(Stdio::piped()).spawn().expect("cat starts");
+        let process = Command::new("unshare").args(["--net", "sleep", "infinity"]).stdin(Stdio::null()).spawn();
+        let process = process.expect("a process in a network namespace, which takes root");
+        let cgroup = cgroups().join(format!("pod{uid}"));
+        fs::create_dir(&cgroup).expect("a cgroup");
+        for process in [&ended, &process] {
+            fs::write(cgroup.join("cgroup.procs"), process.id().to_string()).expect("the process moves");
+        }
+        // It ends with its input.
+        drop(ended.stdin.take());
+        Self { uid, address, process, ended, cgroup }
+    }
+
+    fn namespace(&self) -> String {
+        self.process.id().to_string()
+    }
+
+    /// Returns the file of its network namespace.
+    #[must_use]
+    pub fn network(&self) -> String {
+        format!("/proc/{}/ns/net", self.process.id())
+    }
+
+    fn ip(&self, arguments: &str) {
+        let pid = self.namespace();
+        let status = Command::new("nsenter")
+            .args(["-t", &pid, "-n", "ip"])
+            .args(arguments.split(' '))
+            .status()
+            .expect("nsenter");
+        assert!(status.success(), "ip {arguments}: {status}");
+    }
+
+    /// Runs a function in the network of the pod, including all threads that it starts.
+    ///
+    /// # Panics
+    /// Panics when the namespace cannot be entered or when `act` panics.
+    pub fn inside<R: Send>(&self, act: impl FnOnce() -> R + Send) -> R {
+        let namespace = File::open(self.network()).expect("the pod runs");
+        let work = || {
+            setns(&namespace, CloneFlags::CLONE_NEWNET).expect("entering a network namespace");
+            act()
+        };
+        std::thread::scope(|scope| scope.spawn(work).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+}
+
+/// Starts two pods with a link between them. Both send everything else to the other one as well.
+///
+/// # Panics
+/// Panics when they cannot be started.
+#[must_use]
+pub fn pair() -> [Pod; 2] {
+    let pods = [Pod::new(Ipv4Addr::new(10, 88, 0, 1)), Pod::new(Ipv4Addr::new(10, 88, 0, 2))];
+    crate::eventually("the processes to enter their namespaces", std::time::Duration::from_secs(20), || {
+        let own = fs::read_link("/proc/self/ns/net").map_err(|error| error.to_string())?;
+        let is_apart = |pod: &Pod| fs::read_link(pod.network()).is_ok_and(|namespace| namespace != own);
+        if pods.iter().all(is_apart) { Ok(()) } else { Err("still in that of the test".to_owned()) }
+    });
+    let [one, two] = &pods;
+    one.ip(&format!("link add eth0 type veth peer name eth0 netns {}", two.namespace()));
+    for pod in &pods {
+        pod.ip("link set lo up");
+        pod.ip(&format!("address add {}/24 dev eth0", pod.address));
+        pod.ip("link set eth0 up");
+        pod.ip("route add default dev eth0");
+    }
+    pods
+}
+
+/// Returns the directory of the cgroups: of version 2 where it is mounted, otherwise one of the hierarchies of version 1.
+fn cgroups() -> PathBuf {
+    let mounts = fs::read_to_string("/proc/mounts").expect("/proc is mounted");
+    let mut second =
+        mounts.lines().map(|mount| mount.split(' ')).filter(|mount| mount.clone().nth(2) == Some("cgroup2"));
+    second.next().and_then(|mut mount| mount.nth(1)).map_or_else(|| "/sys/fs/cgroup/pids".into(), PathBuf::from)
+}
+
+fn uuid() -> String {
+    let digits = format!("{:032x}", rand::random::<u128>());
+    [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
+}

@@ -1,0 +1,52 @@
+// A proxy that gets its configuration as Envoy does, and rejects its first part. See DeltaDiscoveryRequest in Envoy's API.
+import { connect } from "node:http2";
+
+const METHOD = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
+const LISTENERS = "type.googleapis.com/envoy.config.listener.v3.Listener";
+const NONCE = 5;
+
+/** Encodes a field of protobuf that has a length. */
+function field(number, value) {
+  const bytes = Buffer.from(value);
+  const length = [];
+  for (let rest = bytes.length; length.length === 0 || rest > 0; rest >>>= 7) length.push((rest & 0x7f) | (rest > 0x7f ? 0x80 : 0));
+  return Buffer.concat([Buffer.from([(number << 3) | 2, ...length]), bytes]);
+}
+
+/** Returns the value of a field, which all have a length here. */
+function read(message, wanted) {
+  for (let at = 0; at < message.length; ) {
+    const number = message[at++] >> 3;
+    let length = 0;
+    for (let shift = 0; ; shift += 7) {
+      const byte = message[at++];
+      length |= (byte & 0x7f) << shift;
+      if (byte < 0x80) break;
+    }
+    if (number === wanted) return message.subarray(at, at + length);
+    at += length;
+  }
+  throw new Error(`the response has no field ${wanted}`);
+}
+
+/** Connects as the proxy with this ID, and rejects its listeners. Returns a function that closes the connection. */
+export async function rejectListeners(agent, id, reason) {
+  const session = connect(`http://${agent.grpc}`);
+  const token = agent.token ? { "x-consul-token": agent.token } : {};
+  const stream = session.request({ ":method": "POST", ":path": METHOD, "content-type": "application/grpc", ...token });
+  const send = (...fields) => {
+    const message = Buffer.concat(fields);
+    const prefix = Buffer.alloc(5);
+    prefix.writeUInt32BE(message.length, 1);
+    stream.write(Buffer.concat([prefix, message]));
+  };
+  send(field(1, field(1, id)), field(2, LISTENERS));
+  let received = Buffer.alloc(0);
+  for await (const chunk of stream.iterator({ destroyOnReturn: false })) {
+    received = Buffer.concat([received, chunk]);
+    if (received.length >= 5 && received.length >= 5 + received.readUInt32BE(1)) break;
+  }
+  const response = received.subarray(5, 5 + received.readUInt32BE(1));
+  send(field(2, LISTENERS), field(6, read(response, NONCE)), field(7, field(2, reason)));
+  return () => session.destroy();
+}

@@ -1,0 +1,59 @@
+//! Mount namespaces of the nodes, so that each has its own network plugins, and files at the paths where other Kubernetes nodes
+//! have them.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+
+use super::layout::{Layout, Node};
+use crate::shell::{command, run};
+
+/// Network plugins of a node, and the path where its programs see them.
+pub const PLUGINS: (&str, &str) = ("cni-bin", "/opt/cni/bin");
+/// Configuration of the network plugins.
+pub const PLUGIN_CONFIG: (&str, &str) = ("cni", "/etc/cni/net.d");
+/// Sockets of the node proxies.
+const SOCKETS: (&str, &str) = ("mesh", "/run/concord-mesh");
+
+const DIRECTORIES: [(&str, &str); 3] = [PLUGINS, PLUGIN_CONFIG, SOCKETS];
+
+/// Returns the file that keeps the mount namespace of a node.
+pub fn namespace(node: &Node) -> PathBuf {
+    node.folder.with_extension("mounts")
+}
+
+/// Creates the mount namespaces. They end with the mount of their files.
+pub fn create(layout: &Layout) -> Result<()> {
+    // The kernel keeps mount namespaces only in files whose mounts no other namespace sees.
+    run(command("mount", ["--bind"]).args([&layout.run, &layout.run]))?;
+    run(command("mount", ["--make-private"]).arg(&layout.run))?;
+    for (_, path) in DIRECTORIES {
+        std::fs::create_dir_all(path).with_context(|| format!("cannot create {path}"))?;
+    }
+    layout.nodes().iter().try_for_each(create_node)
+}
+
+fn create_node(node: &Node) -> Result<()> {
+    // containerd mounts the network namespaces of pods here.
+    let mut script = "mount -t tmpfs tmpfs /run/netns".to_owned();
+    for (folder, path) in DIRECTORIES {
+        let folder = node.folder.join(folder);
+        std::fs::create_dir_all(&folder)?;
+        script.push_str(&format!(" && mount --bind '{}' {path}", folder.display()));
+    }
+    let file = namespace(node);
+    std::fs::write(&file, "")?;
+    let mut unshare = command("unshare", [format!("--mount={}", file.display())]);
+    run(unshare.args(["--propagation=slave", "sh", "-c", &script])).map(drop)
+}
+
+/// Removes the directories that [`create`] made, if nothing else uses them.
+pub fn remove_directories() {
+    for (_, path) in DIRECTORIES {
+        let paths = [Path::new(path), Path::new(path).parent().unwrap_or(Path::new(path))];
+        for path in paths.iter().filter(|path| path.components().count() > 2) {
+            // Fails if they are not empty.
+            let _ = std::fs::remove_dir(path);
+        }
+    }
+}
