@@ -8,9 +8,8 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::kubernetes::components;
 use crate::stage::Log;
-use crate::{mesh, tools};
+use crate::{go, mesh, tools};
 
 /// Debian packages of the compared programs and of the tools that draw the chart, by program.
 const PROGRAMS: &[(&str, &str)] =
@@ -42,7 +41,8 @@ pub fn run(arguments: &[String]) -> Result<()> {
         return Ok(());
     }
     tools::install_packages(PROGRAMS)?;
-    let (oracle, etcd) = (tools::oracle()?, components::ensure(&tools::cache()?, "etcd")?);
+    let (oracle, etcd) = (tools::oracle()?, tools::cache()?.join("bin/etcd-v3.7.3/etcd"));
+    go::build(&tools::root().join("bench/tools/etcd"), "go.etcd.io/etcd/server/v3", &[go::OPTIMIZED], &etcd)?;
     println!("building optimized programs");
     tools::run(tools::cargo().args(["build", "--profile", "dist", "--package", "agent", "--package", "bench"]))?;
     let built = tools::target_dir().join("dist");

@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 
 use crate::stage::Log;
-use crate::tools;
+use crate::{go, tools};
 
 /// Name of the cache directory, which contains the versions.
 const FOLDER: &str = "clients-prometheus-0.316.0-consul-template-0.41.1-versitygw-1.8.0-java-1.4.5";
@@ -44,8 +44,8 @@ pub fn run(log: &Log) -> Result<()> {
     tools::install_packages(PROGRAMS)?;
     let folder = tools::cache()?.join("bin").join(FOLDER);
     std::fs::create_dir_all(&folder)?;
-    for (name, package, flags) in GO_PROGRAMS {
-        build(log, &folder, name, package, flags).with_context(|| format!("building {name} with Go"))?;
+    for (name, ..) in GO_PROGRAMS {
+        program(name)?;
     }
     for (name, package) in PYTHON {
         fetch_python(log, &folder.join(name), package).with_context(|| format!("fetching {package}"))?;
@@ -62,28 +62,11 @@ pub fn run(log: &Log) -> Result<()> {
 ///
 /// # Errors
 /// Fails when the program cannot be built.
-pub fn program(log: &Log, name: &str) -> Result<PathBuf> {
-    let folder = tools::cache()?.join("bin").join(FOLDER);
-    std::fs::create_dir_all(&folder)?;
+pub fn program(name: &str) -> Result<PathBuf> {
     let (_, package, flags) = GO_PROGRAMS.iter().find(|(known, ..)| *known == name).context("no such program")?;
-    build(log, &folder, name, package, flags).with_context(|| format!("building {name} with Go"))?;
-    Ok(folder.join(name))
-}
-
-fn build(log: &Log, folder: &Path, name: &str, package: &str, flags: &[&str]) -> Result<()> {
-    build_in(log, &tools::root().join("tests/clients/tools").join(name), &folder.join(name), package, flags)
-}
-
-/// Builds a Go program of the module in `source`, unless `target` exists.
-pub fn build_in(log: &Log, source: &Path, target: &Path, package: &str, flags: &[&str]) -> Result<()> {
-    if target.exists() {
-        return Ok(());
-    }
-    let partial = target.with_extension("partial");
-    let mut go = Command::new("go");
-    go.current_dir(source).env("CGO_ENABLED", "0");
-    log.run(go.args(["build", "-ldflags=-s -w"]).args(flags).arg("-o").arg(&partial).arg(package))?;
-    Ok(std::fs::rename(partial, target)?)
+    let target = tools::cache()?.join("bin").join(FOLDER).join(name);
+    go::build(&tools::root().join("tests/clients/tools").join(name), package, flags, &target)?;
+    Ok(target)
 }
 
 /// Creates a virtual environment with a client library. Starts again if an earlier run was interrupted.

@@ -12,7 +12,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, Result, anyhow, bail};
 
 use crate::stage::Log;
-use crate::tools;
+use crate::{go, tools};
 
 /// A pinned version of the client.
 struct Client {
@@ -39,7 +39,7 @@ const ONLY: &str = "GO_CLIENT_TEST";
 /// # Errors
 /// Fails when a test fails that is not an exception, or when an exception names an unknown test.
 pub fn run(log: &Log) -> Result<()> {
-    let programs: Vec<Vec<PathBuf>> = CLIENTS.iter().map(|client| client.build(log)).collect::<Result<_>>()?;
+    let programs: Vec<Vec<PathBuf>> = CLIENTS.iter().map(Client::build).collect::<Result<_>>()?;
     log.run(&mut tools::build_agent())?;
     let consul = tools::target_dir().join("debug/consul");
     let only = std::env::var(ONLY).ok().filter(|only| !only.is_empty());
@@ -66,19 +66,12 @@ impl Client {
     }
 
     /// Builds the test programs that are not cached.
-    fn build(&self, log: &Log) -> Result<Vec<PathBuf>> {
+    fn build(&self) -> Result<Vec<PathBuf>> {
         let folder = tools::cache()?.join("bin").join(format!("go-client-{}", self.version));
-        std::fs::create_dir_all(&folder)?;
         let mut programs = Vec::new();
         for (package, name) in PACKAGES {
             let program = folder.join(name);
-            if !program.exists() {
-                let partial = program.with_extension("partial");
-                let mut go = Command::new("go");
-                go.current_dir(self.path()).args(["test", "-c", "-o"]).arg(&partial).arg(package);
-                log.run(&mut go).context("building the tests of the Go client needs Go 1.26.7 or newer in PATH")?;
-                std::fs::rename(&partial, &program)?;
-            }
+            go::build_tests(&self.path(), package, &program)?;
             programs.push(program);
         }
         Ok(programs)

@@ -7,6 +7,7 @@ mod crds;
 mod down;
 mod faults;
 mod fuzz;
+mod go;
 mod go_client;
 mod image;
 mod instructions;

@@ -13,7 +13,7 @@ pub fn run(log: &Log) -> Result<()> {
     tools::install_packages(&[("ip", "iproute2"), ("unshare", "util-linux")])?;
     let etcd = kubernetes::component("etcd")?;
     let api_server = kubernetes::component("kube-apiserver")?;
-    let store = clients::program(log, "versitygw")?;
+    let store = clients::program("versitygw")?;
     log.run(tools::build_agent().args(["--bin", "consul-operator"]))?;
     let mut command = tools::test_programs(&["operator"]);
     command.env("CONCORD_OPERATOR", tools::target_dir().join("debug/consul-operator"));

@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail};
 
 use crate::stage::{self, Log};
-use crate::{clients, tools};
+use crate::{go, tools};
 
 /// Name of the cache directory, which contains the versions.
 const FOLDER: &str = "programs-spring-boot-3.5.16-traefik-3.7.13-consul-exporter-0.13.0-go-kit-0.13.0";
@@ -41,8 +41,7 @@ fn run(log: &Log) -> Result<()> {
     build_spring(log, &folder).context("building the Spring Boot application with Maven")?;
     for (name, package) in GO_PROGRAMS {
         let source = tools::root().join("tests/clients/tools").join(name);
-        clients::build_in(log, &source, &folder.join(name), package, &[])
-            .with_context(|| format!("building {name} with Go"))?;
+        go::build(&source, package, &[], &folder.join(name))?;
     }
     log.run(&mut tools::build_agent())?;
     let mut command = tools::test_programs(&["programs"]);

@@ -5,11 +5,10 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use crate::progress::long_step;
-use crate::shell::{command, run};
-use crate::tools;
+use crate::{go, tools};
 
 /// Programs that are built from one Go module with the same flags.
 struct Group {
@@ -39,13 +38,8 @@ const GROUPS: &[Group] = &[
             ("kubelet", "k8s.io/kubernetes/cmd/kubelet", 1),
             ("kube-proxy", "k8s.io/kubernetes/cmd/kube-proxy", 1),
             ("kubectl", "k8s.io/kubernetes/cmd/kubectl", 1),
+            ("etcd", "go.etcd.io/etcd/server/v3", 1),
         ],
-    },
-    Group {
-        folder: "etcd",
-        version: "etcd-v3.7.3",
-        linker_flags: "",
-        programs: &[("etcd", "go.etcd.io/etcd/server/v3", 2)],
     },
     Group { folder: "coredns", version: "coredns-v1.15.0", linker_flags: "", programs: &[("coredns", ".", 2)] },
     Group { folder: "helm", version: "helm-v3.22.0", linker_flags: "", programs: &[("helm", HELM, 3)] },
@@ -93,18 +87,6 @@ pub fn ensure(cache: &Path, name: &str) -> Result<PathBuf> {
 }
 
 fn build(group: &Group, package: &str, target: &Path) -> Result<()> {
-    if !tools::has_program("go") {
-        anyhow::bail!("building Kubernetes needs Go 1.26 or newer in PATH");
-    }
-    let folder = target.parent().context("a program has a folder")?;
-    std::fs::create_dir_all(folder)?;
-    // Built under a temporary name, so that an interrupted build is not mistaken for a complete one.
-    let partial = target.with_extension("partial");
-    // All groups use the same compiler flags, so that Go compiles its standard library once.
-    let mut go = command("go", ["build", "-trimpath"]);
-    go.arg(format!("-ldflags=-s -w {}", group.linker_flags)).arg("-o").arg(&partial).arg(package);
-    go.current_dir(tools::root().join("tests/kubernetes/tools").join(group.folder));
-    run(go.env("CGO_ENABLED", "0"))?;
-    std::fs::rename(&partial, target)?;
-    Ok(())
+    let module = tools::root().join("tests/kubernetes/tools").join(group.folder);
+    go::build(&module, package, &[&format!("-ldflags=-s -w {}", group.linker_flags)], target)
 }

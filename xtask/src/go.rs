@@ -1,0 +1,45 @@
+//! Builds the Go programs that the tests use.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::shell::{command, run};
+use crate::tools;
+
+/// Compiler flags that halve the build time: no inlining, no debug information, one thread per package. All programs
+/// use the same flags, so that Go compiles their common packages once.
+const QUICK: &str = "-gcflags=all=-l -dwarf=false -c=1";
+/// Flag that restores the compiler's optimizations, for programs that are measured.
+pub const OPTIMIZED: &str = "-gcflags=all=";
+/// Growth of the compiler's heap between garbage collections, in percent.
+const HEAP_GROWTH: &str = "400";
+
+/// Builds a program of the module in the directory `module`, unless `target` exists. `flags` override the defaults.
+///
+/// # Errors
+/// Fails when Go is missing, a module cannot be downloaded or the package does not compile.
+pub fn build(module: &Path, package: &str, flags: &[&str], target: &Path) -> Result<()> {
+    compile("build", module, package, &[&["-trimpath"], flags].concat(), target)
+}
+
+/// Like [`build`], but builds the test program of the package.
+pub fn build_tests(module: &Path, package: &str, target: &Path) -> Result<()> {
+    compile("test", module, package, &["-c"], target)
+}
+
+fn compile(verb: &str, module: &Path, package: &str, flags: &[&str], target: &Path) -> Result<()> {
+    if target.exists() {
+        return Ok(());
+    }
+    ensure!(tools::has_program("go"), "cannot build {package}: install Go 1.26.7 or newer and add it to PATH");
+    let folder = target.parent().context("the program's path has no directory")?;
+    std::fs::create_dir_all(folder)?;
+    // An interrupted or concurrent build must not leave an incomplete program at the target.
+    let work = tempfile::tempdir_in(folder)?;
+    let partial = work.path().join("program");
+    let mut go = command("go", [verb, QUICK, "-ldflags=-s -w"]);
+    go.args(flags).arg("-o").arg(&partial).arg(package);
+    run(go.current_dir(module).env("CGO_ENABLED", "0").env("GOGC", HEAP_GROWTH))?;
+    Ok(std::fs::rename(partial, target)?)
+}
