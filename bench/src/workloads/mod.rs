@@ -129,10 +129,6 @@ pub const GROUPS: &[Group] = &[
         on_request: true,
         workloads: &[work!("subscribers", subscribers::run)],
     },
-    Group {
-        name: "the service mesh",
-        servers: 1,
-        on_request: true,
-        workloads: &[work!("proxy", proxy::run), work!("proxies", proxies::run)],
-    },
+    Group { name: "the service mesh", servers: 1, on_request: true, workloads: &[work!("proxy", proxy::run)] },
+    Group { name: "many proxies", servers: 3, on_request: true, workloads: &[work!("proxies", proxies::run)] },
 ];

@@ -1,9 +1,13 @@
-//! 10,000 proxies that get their configuration from one agent, and an intention that concerns all of them.
+//! 10,000 proxies that get their configuration from the leader of three servers, and an intention that concerns all of
+//! them. The workload fails if that causes an election.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use load::{Connection, ProxyStream};
 use serde_json::json;
 use tokio::sync::Barrier;
@@ -22,14 +26,15 @@ const SERVICES: usize = 100;
 const FILTER: &str = "intentions-tcp";
 /// Number of proxies that connect at the same time.
 const CONNECTING_MAX: usize = 64;
+/// Interval at which a follower is asked for its last heartbeat.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
-    let server = cluster.only()?;
+    let leader = cluster.leader().await?;
+    let (server, follower) = (&cluster.servers[leader], &cluster.servers[(leader + 1) % cluster.servers.len()]);
     let (address, agent) = (server.http(), server.grpc());
     let mut control = Connection::open(address).await?;
-    let this_agent: serde_json::Value =
-        serde_json::from_slice(&control.request("GET", "/v1/agent/self", b"").await?.body)?;
-    if this_agent["xDS"]["Ports"].is_null() {
+    if this_agent(&mut control).await?["xDS"]["Ports"].is_null() {
         // Consul 1.8 does not have this protocol.
         return Ok(Vec::new());
     }
@@ -40,7 +45,8 @@ pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
         ("/v1/agent/service/register".to_owned(), body.to_string().into_bytes())
     })
     .await?;
-    let before = cluster.only()?.memory_mb()?;
+    let term = raft_statistic(&mut control, "term").await?;
+    let before = server.memory_mb()?;
     let started = Instant::now();
     let (ready, places) = (Arc::new(Barrier::new(PROXIES + 1)), Arc::new(tokio::sync::Semaphore::new(CONNECTING_MAX)));
     let mut proxies = JoinSet::new();
@@ -57,7 +63,8 @@ pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
     }
     ready.wait().await;
     let connected = started.elapsed().as_secs_f64();
-    let (memory, cpu) = (cluster.only()?.memory_mb()? - before, cluster.only()?.cpu_seconds()?);
+    let (memory, cpu) = (server.memory_mb()? - before, server.cpu_seconds()?);
+    let heartbeats = HeartbeatMonitor::start(follower.http());
     let changed = Instant::now();
     let path = "/v1/connect/intentions/exact?source=*&destination=*";
     let answer = control.request("PUT", path, br#"{"Action": "deny"}"#).await?;
@@ -68,7 +75,9 @@ pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
         last = last.max(received);
         streams.push(stream);
     }
-    let cpu = cluster.only()?.cpu_seconds()? - cpu;
+    let cpu = server.cpu_seconds()? - cpu;
+    let heartbeat_gap = heartbeats.longest_gap_ms()?;
+    ensure!(raft_statistic(&mut control, "term").await? == term, "the proxies caused an election");
     let name = "10,000 proxies";
     Ok(vec![
         Metric::new(format!("{name}: until all have their configuration"), Unit::Seconds, connected),
@@ -79,7 +88,44 @@ pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
             (last - changed).as_secs_f64(),
         ),
         Metric::new(format!("{name}: CPU time for an intention"), Unit::Seconds, cpu),
+        Metric::new(format!("{name}: longest time between heartbeats"), Unit::Ms, heartbeat_gap),
     ])
+}
+
+async fn this_agent(control: &mut Connection) -> Result<serde_json::Value> {
+    Ok(serde_json::from_slice(&control.request("GET", "/v1/agent/self", b"").await?.body)?)
+}
+
+async fn raft_statistic(control: &mut Connection, name: &str) -> Result<String> {
+    let agent = this_agent(control).await?;
+    Ok(agent["Stats"]["raft"][name].as_str().with_context(|| format!("the server reports no {name}"))?.to_owned())
+}
+
+/// Samples the time since a follower last heard from the leader. It has its own thread, which the proxies cannot delay.
+struct HeartbeatMonitor {
+    stop: mpsc::Sender<()>,
+    thread: JoinHandle<Result<Duration>>,
+}
+
+impl HeartbeatMonitor {
+    fn start(follower: SocketAddr) -> Self {
+        let (stop, stopped) = mpsc::channel();
+        let thread = std::thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            let (mut control, mut longest) = (runtime.block_on(Connection::open(follower))?, Duration::ZERO);
+            while stopped.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let text = runtime.block_on(raft_statistic(&mut control, "last_contact"))?;
+                longest = longest.max(model::parse_duration(&text)?);
+            }
+            Ok(longest)
+        });
+        Self { stop, thread }
+    }
+
+    fn longest_gap_ms(self) -> Result<f64> {
+        drop(self.stop);
+        Ok(self.thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?.as_secs_f64() * 1000.0)
+    }
 }
 
 fn service(number: usize) -> String {

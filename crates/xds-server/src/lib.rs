@@ -19,7 +19,7 @@ use backend::acl_resolver::AclResolver;
 use backend::cache::AnswerCache;
 use backend::leaf_certificates::LeafCertCache;
 use bytes::Bytes;
-use h2::server::{Connection, SendResponse};
+use h2::server::SendResponse;
 use http::{HeaderMap, Request};
 use local::LocalAgent;
 use model::{ExposedPath, NodeService, ServiceId, Token};
@@ -161,15 +161,14 @@ pub async fn serve<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let places = Arc::new(Semaphore::new(STREAMS_MAX));
+    let permits = Arc::new(Semaphore::new(STREAMS_MAX));
     let tls_sockets = tls_sockets.into_iter().map(|socket| (socket, Some(Arc::clone(&tls))));
     for (socket, tls) in sockets.into_iter().map(|socket| (socket, None)).chain(tls_sockets) {
         let socket = TcpListener::from_std(socket)?;
-        tokio::spawn(accept(socket, tls, Arc::clone(&shared), Arc::clone(&places), stop.clone()));
+        tokio::spawn(accept(socket, tls, Arc::clone(&shared), Arc::clone(&permits), stop.clone()));
     }
     while let Some(Some(stream)) = stop.run_until_cancelled(secure.recv()).await {
-        let (shared, places, stop) = (Arc::clone(&shared), Arc::clone(&places), stop.clone());
-        tokio::spawn(async move { stop.run_until_cancelled(serve_connection(stream, &shared, &places)).await });
+        spawn_connection(stream, &shared, &permits, &stop);
     }
     stop.cancelled().await;
     Ok(())
@@ -179,7 +178,7 @@ async fn accept(
     socket: TcpListener,
     tls: Option<Arc<AgentTls>>,
     shared: Arc<Shared>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     stop: CancellationToken,
 ) {
     loop {
@@ -189,20 +188,23 @@ async fn accept(
         };
         match accepted {
             Ok((stream, peer)) => {
-                let (tls, shared, places) = (tls.clone(), Arc::clone(&shared), Arc::clone(&places));
-                let serve = async move {
-                    // Options of a socket that is closed already do not matter.
-                    let _ = rpc::connection::tune(&stream);
-                    let Some(tls) = tls else { return serve_connection(stream, &shared, &places).await };
-                    match tls.accept_grpc(stream).await {
-                        Ok(stream) => serve_connection(stream, &shared, &places).await,
-                        Err(cause) => {
+                // Options of a socket that is closed already do not matter.
+                let _ = rpc::connection::tune(&stream);
+                let Some(tls) = tls.clone() else {
+                    spawn_connection(stream, &shared, &permits, &stop);
+                    continue;
+                };
+                let (shared, permits, stop) = (Arc::clone(&shared), Arc::clone(&permits), stop.clone());
+                // The handshake has a separate task, so that its memory is released afterwards.
+                tokio::spawn(async move {
+                    match stop.run_until_cancelled(tls.accept_grpc(stream)).await {
+                        Some(Ok(stream)) => spawn_connection(stream, &shared, &permits, &stop),
+                        Some(Err(cause)) => {
                             tracing::info!(target: "agent::xds", %peer, cause, "the TLS handshake of a proxy failed");
                         }
+                        None => {}
                     }
-                };
-                let stop = stop.clone();
-                tokio::spawn(async move { stop.run_until_cancelled(serve).await });
+                });
             }
             Err(error) => {
                 // Out of file descriptors, most likely: without a pause this loop would spin.
@@ -213,26 +215,40 @@ async fn accept(
     }
 }
 
+/// A connection with or without TLS. As a trait object, it lets both share one copy of the HTTP/2 code.
+trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for S {}
+
+/// Serves a connection in a new task, until it ends or `stop` is cancelled.
+fn spawn_connection(
+    stream: impl Transport + 'static,
+    shared: &Arc<Shared>,
+    permits: &Arc<Semaphore>,
+    stop: &CancellationToken,
+) {
+    let (stream, shared, permits, stop) = (Box::new(stream), Arc::clone(shared), Arc::clone(permits), stop.clone());
+    tokio::spawn(async move {
+        // `run_until_cancelled` would store the large future twice.
+        tokio::select! {
+            () = serve_connection(stream, &shared, &permits) => {}
+            () = stop.cancelled() => {}
+        }
+    });
+}
+
 /// Serves the streams of a connection until it ends.
-async fn serve_connection<S>(stream: S, shared: &Arc<Shared>, places: &Arc<Semaphore>)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+async fn serve_connection(stream: Box<dyn Transport>, shared: &Arc<Shared>, permits: &Arc<Semaphore>) {
     // Anything but HTTP/2 ends here.
     let Ok(Ok(mut connection)) = timeout(HANDSHAKE_TIMEOUT, h2::server::handshake(stream)).await else { return };
     let mut streams = tokio::task::JoinSet::new();
-    while let Some((request, respond)) = next_call(&mut connection).await {
-        if let Some(stream) = start_stream(request, respond, shared, places) {
+    while let Some(Ok((request, respond))) = connection.accept().await {
+        // A refused proxy retries on the same connection, and ended tasks hold their memory until they are joined.
+        while streams.try_join_next().is_some() {}
+        if let Some(stream) = start_stream(request, respond, shared, permits) {
             streams.spawn(stream);
         }
     }
-}
-
-async fn next_call<S>(connection: &mut Connection<S, Bytes>) -> Option<(Request<h2::RecvStream>, SendResponse<Bytes>)>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    connection.accept().await.and_then(Result::ok)
 }
 
 /// Checks a call. Returns the task that serves it; `None` if it was refused.
@@ -240,7 +256,7 @@ fn start_stream(
     request: Request<h2::RecvStream>,
     respond: SendResponse<Bytes>,
     shared: &Arc<Shared>,
-    places: &Arc<Semaphore>,
+    permits: &Arc<Semaphore>,
 ) -> Option<impl Future<Output = ()> + use<>> {
     let refusal = match request.uri().path() {
         DELTA => None,
@@ -251,7 +267,7 @@ fn start_stream(
         grpc::refuse(respond, &Status::new(Code::Unimplemented, cause));
         return None;
     }
-    let Ok(place) = Arc::clone(places).try_acquire_owned() else {
+    let Ok(permit) = Arc::clone(permits).try_acquire_owned() else {
         let text = format!("this agent already serves {STREAMS_MAX} proxies");
         grpc::refuse(respond, &Status::new(Code::ResourceExhausted, text));
         return None;
@@ -260,7 +276,7 @@ fn start_stream(
     let responses = grpc::accept(respond)?;
     let (requests, shared) = (Requests::new(request.into_body()), Arc::clone(shared));
     Some(async move {
-        let _place = place;
+        let _permit = permit;
         stream::serve(&shared, token, requests, responses).await;
     })
 }
