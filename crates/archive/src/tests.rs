@@ -46,7 +46,12 @@ fn plain() -> Vec<u8> {
 
 fn member(name: &str, bytes: &[u8]) -> Vec<u8> {
     let entry = Entry { name: name.to_owned(), size: bytes.len() as u64 };
-    let mut out = entry.header(0).to_vec();
+    // The name is not validated, unlike in `Entry::header`.
+    let mut header = ::tar::Header::new_ustar();
+    header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
+    header.set_size(entry.size);
+    header.set_cksum();
+    let mut out = header.as_bytes().to_vec();
     out.extend_from_slice(bytes);
     out.resize(out.len() + entry.padding() as usize, 0);
     out
@@ -88,9 +93,9 @@ fn hostile_members_are_refused() {
     assert_eq!(with(&member("../../evil", b"x")), format!("{wrong} \"../../evil\" in snapshot"));
     assert_eq!(with(&member("state.bin", b"x")), format!("{wrong} \"state.bin\" in snapshot"));
     assert_eq!(with(&member("meta.json", b"{}")), format!("{wrong} \"meta.json\" in snapshot"));
-    let lying = Entry { name: "meta.json".to_owned(), size: u64::MAX / 2 }.header(0);
+    let lying = Entry { name: "meta.json".to_owned(), size: u64::MAX / 2 }.header(0).unwrap();
     assert!(refusal(&gzip(&lying)).contains("more than the limit"));
-    let lying = Entry { name: "state.bin".to_owned(), size: u64::MAX / 2 }.header(0);
+    let lying = Entry { name: "state.bin".to_owned(), size: u64::MAX / 2 }.header(0).unwrap();
     assert!(refusal(&gzip(&lying)).contains("the snapshot cannot be read"));
     let trailing = gzip(&[&tar[..], &[1; 512]].concat());
     assert_eq!(refusal(&trailing), "failed to read snapshot file: 1024 unread uncompressed bytes remain");

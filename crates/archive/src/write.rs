@@ -33,7 +33,7 @@ pub fn write(output: impl Write, facts: &Facts, state: &state::Snapshot) -> io::
     let mut out = BufWriter::with_capacity(64 * 1024, GzEncoder::new(output, LEVEL));
     put(&mut out, META, &meta_text, now)?;
     let entry = Entry { name: STATE.to_owned(), size };
-    out.write_all(&entry.header(now))?;
+    out.write_all(&entry.header(now)?)?;
     if state.write_to(&mut out)? != size {
         return Err(io::Error::other("the state came out differently the second time"));
     }
@@ -65,7 +65,7 @@ fn meta(facts: &Facts, index: u64, size: u64) -> io::Result<Meta> {
 /// If writing to the output fails.
 pub fn put(out: &mut impl Write, name: &str, bytes: &[u8], now: u64) -> io::Result<()> {
     let entry = Entry { name: name.to_owned(), size: bytes.len() as u64 };
-    out.write_all(&entry.header(now))?;
+    out.write_all(&entry.header(now)?)?;
     out.write_all(bytes)?;
     pad(out, &entry)
 }

@@ -1,11 +1,11 @@
 //! ACL resolution for the agent's own endpoints. A server uses its own state. A client asks a server and caches the
 //! result.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ::acl::Default as Policy;
+use bounded_cache::BoundedCache;
 use config::DownPolicy;
 use model::{NodeName, Token};
 use server::acl::query::Rights;
@@ -19,7 +19,7 @@ use crate::Backend;
 use crate::tokens::{Tokens, now};
 
 /// Maximum number of tokens that a client agent caches.
-const REMEMBERED_MAX: usize = 4096;
+const TOKENS_MAX: usize = 4096;
 /// Age from which cached permissions are checked again if they do not suffice.
 const RECHECK_AGE: Duration = Duration::from_millis(200);
 
@@ -48,8 +48,8 @@ impl From<&config::Acl> for Settings {
 }
 
 #[derive(Clone)]
-struct Remembered {
-    asked: Instant,
+struct CachedRights {
+    fetched_at: Instant,
     rights: Result<Rights, RequestError>,
 }
 
@@ -62,14 +62,14 @@ struct Inner {
     node: NodeName,
     tokens: Arc<Tokens>,
     backend: Backend,
-    remembered: Mutex<HashMap<Token, Remembered>>,
+    cache: BoundedCache<Token, CachedRights>,
 }
 
 impl AclResolver {
     /// Creates a resolver for the agent on the given node.
     #[must_use]
     pub fn new(settings: Settings, node: NodeName, tokens: Arc<Tokens>, backend: Backend) -> Self {
-        Self(Arc::new(Inner { settings, node, tokens, backend, remembered: Mutex::default() }))
+        Self(Arc::new(Inner { settings, node, tokens, backend, cache: BoundedCache::new(TOKENS_MAX) }))
     }
 
     /// Creates a resolver for an agent without ACLs, which allows everything.
@@ -126,18 +126,18 @@ impl AclResolver {
         if let Some(caller) = inner.backend.caller(token) {
             return Ok(caller);
         }
-        let known = inner.remembered.lock().unwrap_or_else(PoisonError::into_inner).get(token).cloned();
-        match known {
-            Some(known) if known.asked.elapsed() < inner.settings.ttl => self.decide(&known.rights?),
-            Some(known) if inner.settings.down_policy == DownPolicy::AsyncCache => {
+        let cached = inner.cache.get(token);
+        match cached {
+            Some(cached) if cached.fetched_at.elapsed() < inner.settings.ttl => self.decide(&cached.rights?),
+            Some(cached) if inner.settings.down_policy == DownPolicy::AsyncCache => {
                 let (this, token) = (self.clone(), token.clone());
-                tokio::spawn(async move { this.ask(&token).await });
-                self.decide(&known.rights?)
+                tokio::spawn(async move { this.fetch(&token).await });
+                self.decide(&cached.rights?)
             }
-            known => match self.ask(token).await {
+            cached => match self.fetch(token).await {
                 Ok(rights) => self.decide(&rights),
                 Err(error) if error.kind == ErrorKind::Denied => Err(error),
-                Err(error) => self.decide_alone(known, &error),
+                Err(error) => self.apply_down_policy(cached, &error),
             },
         }
     }
@@ -148,12 +148,8 @@ impl AclResolver {
     /// # Errors
     /// Returns the same errors as [`Self::caller`].
     pub async fn recheck(&self, token: &Token) -> Result<Caller, RequestError> {
-        let is_due = {
-            let remembered = self.0.remembered.lock().unwrap_or_else(PoisonError::into_inner);
-            remembered.get(token).is_some_and(|known| known.asked.elapsed() >= RECHECK_AGE)
-        };
-        if is_due {
-            drop(self.ask(token).await);
+        if self.0.cache.get(token).is_some_and(|cached| cached.fetched_at.elapsed() >= RECHECK_AGE) {
+            drop(self.fetch(token).await);
         }
         self.caller(token).await
     }
@@ -170,19 +166,19 @@ impl AclResolver {
     }
 
     /// Resolves a token by the down policy because no server is reachable.
-    fn decide_alone(&self, known: Option<Remembered>, error: &RequestError) -> Result<Caller, RequestError> {
+    fn apply_down_policy(&self, cached: Option<CachedRights>, error: &RequestError) -> Result<Caller, RequestError> {
         tracing::warn!(
             target: "agent::acl", %error, policy = ?self.0.settings.down_policy,
             "failed to resolve a token because no server is reachable; applying the down policy"
         );
-        match (self.0.settings.down_policy, known) {
+        match (self.0.settings.down_policy, cached) {
             (DownPolicy::Allow, _) => Ok(Caller::everything()),
-            (DownPolicy::ExtendCache | DownPolicy::AsyncCache, Some(known)) => self.decide(&known.rights?),
+            (DownPolicy::ExtendCache | DownPolicy::AsyncCache, Some(cached)) => self.decide(&cached.rights?),
             (DownPolicy::Deny, _) | (DownPolicy::ExtendCache | DownPolicy::AsyncCache, None) => Err(denied()),
         }
     }
 
-    async fn ask(&self, token: &Token) -> Result<Rights, RequestError> {
+    async fn fetch(&self, token: &Token) -> Result<Rights, RequestError> {
         let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
         let action = Action::Read(options, Query::Acl(AclQuery::Rights));
         let request = Request { datacenter: String::new(), token: token.clone(), action };
@@ -197,11 +193,7 @@ impl AclResolver {
             Err(error) if error.kind == ErrorKind::Denied => Err(not_found()),
             Err(error) => return Err(error),
         };
-        let mut remembered = self.0.remembered.lock().unwrap_or_else(PoisonError::into_inner);
-        if remembered.len() >= REMEMBERED_MAX {
-            remembered.clear();
-        }
-        remembered.insert(token.clone(), Remembered { asked: Instant::now(), rights: rights.clone() });
+        self.0.cache.insert(token.clone(), CachedRights { fetched_at: Instant::now(), rights: rights.clone() });
         rights
     }
 }

@@ -3,10 +3,10 @@
 //! Unlike the results in `cache`, they cannot be kept up to date. The age of a result is the time since its execution,
 //! and the caller limits it.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use bounded_cache::BoundedCache;
 use model::{QueryExecution, Token};
 use server::request::{ExecuteQuery, ReadMeta};
 
@@ -14,6 +14,8 @@ use server::request::{ExecuteQuery, ReadMeta};
 const INSTANCES_MAX: usize = 65_536;
 /// Maximum number of cached results.
 const ENTRIES_MAX: usize = 4096;
+/// Number of instances that a smaller result counts as, which limits the number of results.
+const WEIGHT_MIN: usize = INSTANCES_MAX / ENTRIES_MAX;
 /// Time after which an unused result expires.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
@@ -45,27 +47,17 @@ impl Key {
 
 struct Entry {
     execution: Execution,
-    used: Instant,
-}
-
-#[derive(Default)]
-struct Entries {
-    by_key: HashMap<Key, Entry>,
-    /// Total number of instances in the cached results.
-    instances: usize,
-}
-
-impl Entries {
-    fn remove(&mut self, key: &Key) {
-        if let Some(entry) = self.by_key.remove(key) {
-            self.instances -= entry.execution.found.nodes.len();
-        }
-    }
+    used: Mutex<Instant>,
 }
 
 /// Cached prepared query results of an agent.
-#[derive(Default)]
-pub struct QueryCache(Mutex<Entries>);
+pub struct QueryCache(BoundedCache<Key, Arc<Entry>>);
+
+impl Default for QueryCache {
+    fn default() -> Self {
+        Self(BoundedCache::weighted(INSTANCES_MAX, |entry| entry.execution.found.nodes.len().max(WEIGHT_MIN)))
+    }
+}
 
 impl QueryCache {
     /// Returns the previous result for this caller, if it is not older than the given age.
@@ -77,34 +69,19 @@ impl QueryCache {
         query: &ExecuteQuery,
         max_age: Option<Duration>,
     ) -> Option<Execution> {
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let key = Key::new(datacenter, token, query);
-        if entries.by_key.get(&key)?.used.elapsed() >= IDLE_MAX {
-            entries.remove(&key);
-        }
-        let entry = entries.by_key.get_mut(&key)?;
-        if max_age.is_some_and(|max| entry.execution.at.elapsed() > max) {
+        let entry = self.0.get(&Key::new(datacenter, token, query))?;
+        let mut used = entry.used.lock().unwrap_or_else(PoisonError::into_inner);
+        if used.elapsed() >= IDLE_MAX || max_age.is_some_and(|max| entry.execution.at.elapsed() > max) {
             return None;
         }
-        entry.used = Instant::now();
+        *used = Instant::now();
         Some(entry.execution.clone())
     }
 
-    /// Caches a result unless it exceeds the limit by itself. If the cache is full, arbitrary entries are evicted.
-    pub fn keep(&self, datacenter: &str, token: &Token, query: &ExecuteQuery, execution: Execution) {
-        let instances = execution.found.nodes.len();
-        if instances > INSTANCES_MAX {
-            return;
-        }
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let key = Key::new(datacenter, token, query);
-        entries.remove(&key);
-        while entries.by_key.len() >= ENTRIES_MAX || entries.instances + instances > INSTANCES_MAX {
-            let Some(any) = entries.by_key.keys().next().cloned() else { break };
-            entries.remove(&any);
-        }
-        entries.instances += instances;
-        entries.by_key.insert(key, Entry { execution, used: Instant::now() });
+    /// Caches a result unless it would fill the cache by itself.
+    pub fn insert(&self, datacenter: &str, token: &Token, query: &ExecuteQuery, execution: Execution) {
+        let entry = Entry { execution, used: Mutex::new(Instant::now()) };
+        self.0.insert(Key::new(datacenter, token, query), Arc::new(entry));
     }
 }
 
@@ -125,29 +102,31 @@ mod tests {
 
     #[test]
     fn repeated_queries_of_the_same_caller_hit_the_cache_until_it_expires() {
-        let (kept, token) = (QueryCache::default(), Token::new("secret"));
-        kept.keep("dc1", &token, &query(1, 0), execution(0));
-        assert!(kept.find("dc1", &token, &query(2, 0), None).is_some(), "the seed does not matter");
-        assert!(kept.find("dc1", &token, &query(1, 5), None).is_none(), "the limit does");
-        assert!(kept.find("dc2", &token, &query(1, 0), None).is_none());
-        assert!(kept.find("dc1", &Token::default(), &query(1, 0), None).is_none());
-        assert!(kept.find("dc1", &token, &query(1, 0), Some(Duration::ZERO)).is_none(), "it is older than that");
-        assert!(kept.find("dc1", &token, &query(1, 0), Some(Duration::from_secs(60))).is_some());
+        let (cache, token) = (QueryCache::default(), Token::new("secret"));
+        cache.insert("dc1", &token, &query(1, 0), execution(0));
+        assert!(cache.find("dc1", &token, &query(2, 0), None).is_some(), "the seed does not matter");
+        assert!(cache.find("dc1", &token, &query(1, 5), None).is_none(), "the limit does");
+        assert!(cache.find("dc2", &token, &query(1, 0), None).is_none());
+        assert!(cache.find("dc1", &Token::default(), &query(1, 0), None).is_none());
+        assert!(cache.find("dc1", &token, &query(1, 0), Some(Duration::ZERO)).is_none(), "it is older than that");
+        assert!(cache.find("dc1", &token, &query(1, 0), Some(Duration::from_secs(60))).is_some());
     }
 
     #[test]
     fn the_cache_size_is_limited() {
-        let (kept, token) = (QueryCache::default(), Token::default());
-        kept.keep("", &token, &query(0, 1), execution(INSTANCES_MAX - 1));
-        kept.keep("", &token, &query(0, 2), execution(2));
-        kept.keep("", &token, &query(0, 3), execution(INSTANCES_MAX + 1));
-        assert!(kept.find("", &token, &query(0, 1), None).is_none(), "it made room");
-        assert!(kept.find("", &token, &query(0, 2), None).is_some());
-        assert!(kept.find("", &token, &query(0, 3), None).is_none(), "it is too large");
+        let (cache, token) = (QueryCache::default(), Token::default());
+        cache.insert("", &token, &query(0, 1), execution(INSTANCES_MAX / 2));
+        assert!(cache.find("", &token, &query(0, 1), None).is_some());
+        cache.insert("", &token, &query(0, 2), execution(INSTANCES_MAX / 2 + 1));
+        cache.insert("", &token, &query(0, 3), execution(INSTANCES_MAX + 1));
+        assert!(cache.find("", &token, &query(0, 1), None).is_none(), "it made room");
+        assert!(cache.find("", &token, &query(0, 2), None).is_some());
+        assert!(cache.find("", &token, &query(0, 3), None).is_none(), "it is too large");
+        let cache = QueryCache::default();
         for limit in 0..ENTRIES_MAX + 100 {
-            kept.keep("", &token, &query(0, limit), execution(1));
+            cache.insert("", &token, &query(0, limit), execution(1));
         }
-        let entries = kept.0.lock().expect("no thread panicked");
-        assert_eq!((entries.by_key.len(), entries.instances), (ENTRIES_MAX, ENTRIES_MAX));
+        let found = (0..ENTRIES_MAX + 100).filter_map(|limit| cache.find("", &token, &query(0, limit), None));
+        assert_eq!(found.count(), ENTRIES_MAX);
     }
 }

@@ -42,10 +42,10 @@ pub const TARGETS_MAX: usize = 16;
 pub const CHOICES_MAX: usize = 200_000;
 
 /// Maximum number of cached recursor responses.
-pub const KEPT_ANSWERS_MAX: usize = 4096;
+pub const RECURSOR_RESPONSES_MAX: usize = 4096;
 
 /// Maximum size of a cached recursor response in bytes.
-pub const KEPT_BYTES_MAX: usize = 4096;
+pub const RECURSOR_BYTES_MAX: usize = 4096;
 
 /// Maximum time for which a recursor response is cached, regardless of its TTL.
-pub const KEPT_TTL_MAX: Duration = Duration::from_secs(3600);
+pub const RECURSOR_TTL_MAX: Duration = Duration::from_secs(3600);

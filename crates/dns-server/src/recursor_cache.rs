@@ -1,168 +1,133 @@
 //! Cache of recursor responses, limited by their TTLs. Concurrent identical requests share one upstream request.
 
-use std::collections::HashMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use bounded_cache::BoundedCache;
 use dns::Transport;
+use hickory_proto::op::{Header, Query};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
+use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-use super::limits::{KEPT_ANSWERS_MAX, KEPT_BYTES_MAX, KEPT_TTL_MAX};
+use super::limits::{RECURSOR_BYTES_MAX, RECURSOR_RESPONSES_MAX, RECURSOR_TTL_MAX};
 
-const HEADER_BYTES: usize = 12;
-const TYPE_SOA: u16 = 6;
-const TYPE_OPT: u16 = 41;
-const FLAG_TRUNCATED: u8 = 0x02;
+/// Size of the type and the class, which stand between the name and the TTL of a record (RFC 1035, section 4.1.3).
+const TYPE_AND_CLASS_BYTES: usize = 4;
 
-/// Cached response with its arrival time and lifetime.
+/// Cached response.
 struct Answer {
     packet: Vec<u8>,
-    came: Instant,
-    lifetime: Duration,
+    received: Instant,
+    ttls: Ttls,
 }
 
 /// Cache key: the request without its ID, and whether it uses TCP.
 type Key = (Vec<u8>, bool);
-type Place = Arc<OnceCell<Option<Answer>>>;
+/// Response that concurrent requests wait for; `None` if no recursor responded.
+type Slot = Arc<OnceCell<Option<Answer>>>;
 
 /// Cache of recursor responses.
-#[derive(Default)]
-pub(super) struct RecursorCache {
-    places: Mutex<HashMap<Key, Place>>,
+pub(super) struct RecursorCache(BoundedCache<Key, Slot>);
+
+impl Default for RecursorCache {
+    fn default() -> Self {
+        Self(BoundedCache::new(RECURSOR_RESPONSES_MAX))
+    }
 }
 
 impl std::fmt::Debug for RecursorCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Kept").finish_non_exhaustive()
+        f.debug_struct("RecursorCache").finish_non_exhaustive()
     }
 }
 
 impl RecursorCache {
-    /// Returns the cached response with reduced TTLs, or calls `ask` and caches its result.
+    /// Returns the cached response with reduced TTLs, or calls `fetch` and caches its result.
     pub(super) async fn answer<F: Future<Output = Option<Vec<u8>>>>(
         &self,
         request: &[u8],
         transport: Transport,
         now: Instant,
-        ask: impl FnOnce() -> F,
+        fetch: impl FnOnce() -> F,
     ) -> Option<Vec<u8>> {
         let key = (request.get(2..)?.to_vec(), transport == Transport::Tcp);
-        let place = self.place(&key, now);
-        let found = place
+        let is_expired = |slot: &Slot| {
+            slot.get().is_some_and(|found| found.as_ref().is_none_or(|answer| answer.age(now) >= answer.ttls.lifetime))
+        };
+        self.0.remove_if(&key, is_expired);
+        let slot = self.0.get_or_insert_with(&key, Slot::default);
+        let found = slot
             .get_or_init(async || {
-                let packet = ask().await?;
-                let lifetime = Duration::from_secs(lifetime(&packet).unwrap_or(0).into()).min(KEPT_TTL_MAX);
-                Some(Answer { packet, came: now, lifetime })
+                let packet = fetch().await?;
+                Some(Answer { ttls: Ttls::read(&packet).unwrap_or_default(), packet, received: now })
             })
             .await;
-        if found.as_ref().is_none_or(|answer| answer.lifetime.is_zero()) {
-            let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
-            if places.get(&key).is_some_and(|current| Arc::ptr_eq(current, &place)) {
-                places.remove(&key);
-            }
+        if is_expired(&slot) {
+            self.0.remove_if(&key, is_expired);
         }
-        let answer = found.as_ref()?;
-        let mut packet = answer.packet.clone();
+        found.as_ref()?.response_to(request, now)
+    }
+}
+
+impl Answer {
+    fn age(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.received)
+    }
+
+    /// Returns the packet with the ID of a request and the remaining TTLs. The bytes are changed in place, because
+    /// another encoding could exceed the size that the client accepts.
+    fn response_to(&self, request: &[u8], now: Instant) -> Option<Vec<u8>> {
+        let mut packet = self.packet.clone();
         packet.get_mut(..2)?.copy_from_slice(request.get(..2)?);
-        let passed = u32::try_from(now.saturating_duration_since(answer.came).as_secs()).unwrap_or(u32::MAX);
-        for at in ttls(&packet).unwrap_or_default() {
-            let ttl = number32(&packet, at.at)?.saturating_sub(passed);
-            packet.get_mut(at.at..at.at + 4)?.copy_from_slice(&ttl.to_be_bytes());
+        let age = u32::try_from(self.age(now).as_secs()).unwrap_or(u32::MAX);
+        for &(offset, ttl) in &self.ttls.fields {
+            *packet.get_mut(offset..)?.first_chunk_mut()? = ttl.saturating_sub(age).to_be_bytes();
         }
         Some(packet)
     }
-
-    /// Returns the cache entry for a request, or a new one if it is missing or expired. If the cache is full, an
-    /// arbitrary entry is evicted.
-    fn place(&self, key: &Key, now: Instant) -> Place {
-        let is_over = |place: &Place| {
-            place.get().is_some_and(|found| {
-                found.as_ref().is_none_or(|it| now.saturating_duration_since(it.came) >= it.lifetime)
-            })
-        };
-        let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(place) = places.get(key).filter(|place| !is_over(place)) {
-            return Arc::clone(place);
-        }
-        if places.len() >= KEPT_ANSWERS_MAX
-            && let Some(any) = places.keys().next().cloned()
-        {
-            places.remove(&any);
-        }
-        let place = Place::default();
-        places.insert(key.clone(), Arc::clone(&place));
-        place
-    }
 }
 
-/// Returns the number of seconds for which a response may be cached: the lowest TTL of its records, or the negative TTL
-/// of its SOA record if there are no answers. Returns `None` if it must not be cached.
-fn lifetime(packet: &[u8]) -> Option<u32> {
-    if packet.len() > KEPT_BYTES_MAX || packet.get(2)? & FLAG_TRUNCATED != 0 {
-        return None;
-    }
-    let records = ttls(packet)?;
-    let lowest =
-        records.iter().map(|record| number32(packet, record.at)).collect::<Option<Vec<_>>>()?.into_iter().min();
-    if number16(packet, 6)? > 0 {
-        return lowest;
-    }
-    let soa = records.iter().find(|record| record.kind == TYPE_SOA)?;
-    let negative = number32(packet, soa.end.checked_sub(4)?)?;
-    Some(lowest?.min(negative))
+/// TTLs of a response.
+#[derive(Default)]
+struct Ttls {
+    /// Offset in the packet and value in seconds of each TTL.
+    fields: Vec<(usize, u32)>,
+    /// Time for which the response may be cached: the lowest TTL, and without answers at most the negative TTL of the
+    /// SOA record (RFC 2308).
+    lifetime: Duration,
 }
 
-/// Positions of a record's TTL and end, and its type.
-struct Ttl {
-    at: usize,
-    kind: u16,
-    end: usize,
-}
-
-/// Returns the TTLs of all records except the OPT record, which uses that field differently, or `None` if the message
-/// is malformed.
-fn ttls(packet: &[u8]) -> Option<Vec<Ttl>> {
-    let count = |at| number16(packet, at);
-    let mut at = HEADER_BYTES;
-    for _ in 0..count(4)? {
-        at = after_name(packet, at)? + 4;
-    }
-    let records = usize::from(count(6)?) + usize::from(count(8)?) + usize::from(count(10)?);
-    let mut found = Vec::new();
-    for _ in 0..records {
-        at = after_name(packet, at)?;
-        let (kind, length) = (number16(packet, at)?, number16(packet, at + 8)?);
-        let end = at + 10 + usize::from(length);
-        if end > packet.len() {
+impl Ttls {
+    /// Reads the TTLs. Returns `None` if the response must not be cached.
+    fn read(packet: &[u8]) -> Option<Self> {
+        let mut decoder = BinDecoder::new(packet);
+        let Header { metadata, counts } = Header::read(&mut decoder).ok()?;
+        if packet.len() > RECURSOR_BYTES_MAX || metadata.truncation {
             return None;
         }
-        if kind != TYPE_OPT {
-            found.push(Ttl { at: at + 4, kind, end });
+        for _ in 0..counts.queries {
+            Query::read(&mut decoder).ok()?;
         }
-        at = end;
-    }
-    Some(found)
-}
-
-/// Returns the position after a name, which ends with a zero byte or a pointer.
-fn after_name(packet: &[u8], mut at: usize) -> Option<usize> {
-    loop {
-        match *packet.get(at)? {
-            0 => return Some(at + 1),
-            length if length & 0xc0 == 0xc0 => return Some(at + 2),
-            length => at += 1 + usize::from(length),
+        let (mut fields, mut negative) = (Vec::new(), None);
+        for _ in (0..counts.answers).chain(0..counts.authorities).chain(0..counts.additionals) {
+            let mut after_name = decoder.clone(decoder.index().try_into().ok()?);
+            Name::read(&mut after_name).ok()?;
+            let record = Record::read(&mut decoder).ok()?;
+            // The OPT record stores flags in this field.
+            if record.record_type() != RecordType::OPT {
+                fields.push((after_name.index() + TYPE_AND_CLASS_BYTES, record.ttl));
+            }
+            if let RData::SOA(soa) = record.data {
+                negative.get_or_insert(soa.minimum);
+            }
         }
+        let lowest = fields.iter().map(|(_, ttl)| *ttl).min()?;
+        let seconds = if counts.answers > 0 { lowest } else { lowest.min(negative?) };
+        Some(Self { fields, lifetime: Duration::from_secs(seconds.into()).min(RECURSOR_TTL_MAX) })
     }
-}
-
-fn number16(packet: &[u8], at: usize) -> Option<u16> {
-    packet.get(at..at + 2).map(|bytes| u16::from_be_bytes([bytes[0], bytes[1]]))
-}
-
-fn number32(packet: &[u8], at: usize) -> Option<u32> {
-    packet.get(at..at + 4).map(|bytes| u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]))
 }
 
 #[cfg(test)]
@@ -170,11 +135,14 @@ mod tests {
     use std::net::Ipv4Addr;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use hickory_proto::op::{Message, MessageType, OpCode, Query};
+    use hickory_proto::op::{Message, MessageType, OpCode};
     use hickory_proto::rr::rdata::{A, SOA};
-    use hickory_proto::rr::{Name, RData, Record, RecordType};
 
     use super::*;
+
+    fn lifetime(packet: &[u8]) -> Option<u64> {
+        Ttls::read(packet).map(|ttls| ttls.lifetime.as_secs())
+    }
 
     fn message(id: u16, records: &[u32], soa: Option<(u32, u32)>) -> Vec<u8> {
         let name = Name::from_ascii("example.org.").expect("a name");
@@ -206,20 +174,21 @@ mod tests {
 
     #[tokio::test]
     async fn concurrent_requests_share_one_response_until_it_expires() {
-        let (kept, asked) = (RecursorCache::default(), AtomicUsize::new(0));
+        let (cache, asked) = (RecursorCache::default(), AtomicUsize::new(0));
         let began = Instant::now();
         let ask = |id: u16, seconds: u64| {
             let request = message(id, &[], None);
-            let (kept, asked) = (&kept, &asked);
+            let (cache, asked) = (&cache, &asked);
             async move {
                 let now = began + Duration::from_secs(seconds);
-                kept.answer(&request, Transport::Udp, now, async || {
-                    tokio::task::yield_now().await;
-                    asked.fetch_add(1, Ordering::Relaxed);
-                    Some(message(0, &[20], None))
-                })
-                .await
-                .expect("an answer")
+                cache
+                    .answer(&request, Transport::Udp, now, async || {
+                        tokio::task::yield_now().await;
+                        asked.fetch_add(1, Ordering::Relaxed);
+                        Some(message(0, &[20], None))
+                    })
+                    .await
+                    .expect("an answer")
             }
         };
         let answers = futures::future::join_all((1..=50).map(|id| ask(id, 0))).await;
@@ -233,12 +202,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_flood_of_names_does_not_exceed_the_cache_limit() {
-        let (kept, now) = (RecursorCache::default(), Instant::now());
-        for number in 0..KEPT_ANSWERS_MAX as u32 * 2 {
+        let (cache, now) = (RecursorCache::default(), Instant::now());
+        for number in 0..RECURSOR_RESPONSES_MAX as u32 * 2 {
             let request = [&[0, 1][..], &number.to_be_bytes()].concat();
-            let answer = kept.answer(&request, Transport::Udp, now, async || Some(message(0, &[3600], None))).await;
+            let answer = cache.answer(&request, Transport::Udp, now, async || Some(message(0, &[3600], None))).await;
             assert!(answer.is_some());
         }
-        assert_eq!(kept.places.lock().expect("no thread panicked").len(), KEPT_ANSWERS_MAX);
+        assert_eq!(cache.0.weight(), RECURSOR_RESPONSES_MAX);
     }
 }

@@ -19,7 +19,7 @@ use tracing::debug;
 
 use super::Recursors;
 use super::limits::LOOKUP_WAIT;
-use super::shuffle_cache::KeptChoices;
+use super::shuffle_cache::ShuffleCache;
 
 /// Name of the service whose instances are the Consul servers.
 const SERVERS: &str = "consul";
@@ -42,7 +42,7 @@ pub struct Freshness {
 pub(super) struct Caches {
     answers: AnswerCache,
     executions: QueryCache,
-    choices: KeptChoices,
+    choices: ShuffleCache,
 }
 
 /// Handler of DNS requests.
@@ -232,7 +232,7 @@ impl DnsServer {
             (meta, Answer::Execution(found)) => {
                 let found = Arc::new(found);
                 if uses_cache {
-                    kept.keep(datacenter, &token, &wanted, Execution { meta, found: Arc::clone(&found), at });
+                    kept.insert(datacenter, &token, &wanted, Execution { meta, found: Arc::clone(&found), at });
                 }
                 Ok(found)
             }

@@ -1,55 +1,41 @@
 //! Cache of the records of services. An entry is valid as long as the catalog rows have not changed.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use bounded_cache::BoundedCache;
 use dns::{Choices, Context, Name, RecordType};
 use model::CheckServiceNode;
 
 use super::limits::CHOICES_MAX;
 
 type Rows = Vec<CheckServiceNode>;
+/// Records with the rows that they were computed from.
+type Entry = (Weak<Rows>, Arc<Choices>);
 
 /// Records by requested name and type.
-#[derive(Default)]
-pub(super) struct KeptChoices(Mutex<CachedChoices>);
+pub(super) struct ShuffleCache(BoundedCache<(Name, RecordType), Entry>);
 
-#[derive(Default)]
-struct CachedChoices {
-    entries: HashMap<(Name, RecordType), (Weak<Rows>, Arc<Choices>)>,
-    /// Total number of records in all entries.
-    records: usize,
+impl Default for ShuffleCache {
+    fn default() -> Self {
+        Self(BoundedCache::weighted(CHOICES_MAX, |(_, choices)| choices.len()))
+    }
 }
 
-impl KeptChoices {
+impl ShuffleCache {
     /// Returns the records for a request about the service with these rows.
     pub(super) fn of(&self, context: Context<'_>, datacenter: &str, rows: &Arc<Rows>) -> Arc<Choices> {
         let key = (context.question.name.to_lowercase(), context.question.record_type);
-        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((of, choices)) = lock().entries.get(&key)
+        if let Some((of, choices)) = self.0.get(&key)
             && of.as_ptr() == Arc::as_ptr(rows)
         {
-            return Arc::clone(choices);
+            return choices;
         }
         let choices = Arc::new(Choices::of_service(context, datacenter, rows));
         // Rows without another reference are not cached and will be fetched again for the next request.
         if Arc::strong_count(rows) > 1 && !choices.is_empty() {
-            lock().keep(key, (Arc::downgrade(rows), Arc::clone(&choices)));
+            self.0.insert(key, (Arc::downgrade(rows), Arc::clone(&choices)));
         }
         choices
-    }
-}
-
-impl CachedChoices {
-    fn keep(&mut self, key: (Name, RecordType), entry: (Weak<Rows>, Arc<Choices>)) {
-        if self.records + entry.1.len() > CHOICES_MAX {
-            // Clear the cache; entries in use are recreated by the next request.
-            *self = Self::default();
-        }
-        self.records += entry.1.len();
-        if let Some((_, old)) = self.entries.insert(key, entry) {
-            self.records -= old.len();
-        }
     }
 }
 
@@ -77,10 +63,10 @@ mod tests {
 
     #[test]
     fn records_are_cached_while_their_rows_exist_and_within_the_limit() {
-        let (kept, settings) = (KeptChoices::default(), Settings::default());
+        let (cache, settings) = (ShuffleCache::default(), Settings::default());
         let ask = |question: &Question, rows: &Arc<Rows>| {
             let (client, transport) = (None, Transport::Udp);
-            kept.of(Context { question, settings: &settings, client, transport, unix_seconds: 0 }, "", rows)
+            cache.of(Context { question, settings: &settings, client, transport, unix_seconds: 0 }, "", rows)
         };
         let (first, second) = (rows(2), rows(3));
         let (_other, _another) = (Arc::clone(&first), Arc::clone(&second));
@@ -89,12 +75,12 @@ mod tests {
         assert_eq!((web.len(), ask(&asked("web.service.consul"), &second).len()), (2, 3));
         // These rows have no other reference, so they cannot be requested again.
         ask(&asked("api.service.consul"), &rows(5));
-        assert_eq!(kept.0.lock().expect("no thread panicked").records, 3);
+        assert_eq!(cache.0.weight(), 3);
         let large = rows(CHOICES_MAX / 3);
         let _shared = Arc::clone(&large);
         for name in ["a", "b", "c", "d", "e"] {
             ask(&asked(name), &large);
-            assert!(kept.0.lock().expect("no thread panicked").records <= CHOICES_MAX);
+            assert!(cache.0.weight() <= CHOICES_MAX);
         }
     }
 }

@@ -104,7 +104,7 @@ impl Call<'_> {
     /// Caches the result of a prepared query, if the client uses the cache.
     pub fn keep_execution(&self, query: &ExecuteQuery, execution: &Execution) {
         if self.query.has("cached") && self.state.use_cache {
-            self.state.executions.keep(self.query.text("dc"), &self.token(), query, execution.clone());
+            self.state.executions.insert(self.query.text("dc"), &self.token(), query, execution.clone());
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Cache of token issuers: their keys and discovery documents. They are fetched again if a token has an unknown key ID,
 //! with a minimum interval between requests.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use bounded_cache::BoundedCache;
 use client::fetch::{self, Credential, Sent};
 use jwt::{JwtError, Keys, check_claims};
 use model::Json;
@@ -14,9 +14,9 @@ use tokio::time::Instant;
 use super::read;
 
 /// Time for which keys are cached.
-const KEPT: Duration = Duration::from_secs(600);
+const AGE_MAX: Duration = Duration::from_secs(600);
 /// Minimum time before keys are fetched again, regardless of the received tokens.
-const KEPT_AT_LEAST: Duration = Duration::from_secs(2);
+const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(2);
 /// Maximum number of cached issuers.
 const ISSUERS_MAX: usize = 64;
 
@@ -35,8 +35,8 @@ impl Age {
     fn longest(self) -> Duration {
         match self {
             Self::Now => Duration::ZERO,
-            Self::Fresh => KEPT_AT_LEAST,
-            Self::Kept => KEPT,
+            Self::Fresh => FETCH_INTERVAL_MIN,
+            Self::Kept => AGE_MAX,
         }
     }
 }
@@ -54,11 +54,16 @@ pub struct Known {
     pub token_endpoint: String,
 }
 
-type Place = (String, String);
+type IssuerKey = (String, String);
 
 /// Issuers by URL and certificate authorities.
-#[derive(Default)]
-pub struct Issuers(Mutex<HashMap<Place, (Instant, Arc<Known>)>>);
+pub struct Issuers(BoundedCache<IssuerKey, (Instant, Arc<Known>)>);
+
+impl Default for Issuers {
+    fn default() -> Self {
+        Self(BoundedCache::new(ISSUERS_MAX))
+    }
+}
 
 impl Issuers {
     /// Validates a token and returns its claims. `now` is in seconds since the Unix epoch.
@@ -81,12 +86,11 @@ impl Issuers {
 
     /// Returns the keys of an issuer.
     pub async fn keys(&self, source: &KeySource, age: Age) -> Result<Arc<Known>, String> {
-        let place = match source {
+        let key = match source {
             KeySource::Static(keys) => return Ok(Arc::new(Known { keys: keys.clone(), ..Known::default() })),
             KeySource::Url(url, ca) | KeySource::Discovery(url, ca) => (url.clone(), ca.clone()),
         };
-        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&place).cloned();
-        if let Some((since, known)) = kept
+        if let Some((since, known)) = self.0.get(&key)
             && since.elapsed() < age.longest()
         {
             return Ok(known);
@@ -96,11 +100,7 @@ impl Issuers {
             KeySource::Url(url, ca) => Known { keys: key_set(url, ca).await?, ..Known::default() },
             KeySource::Discovery(url, ca) => discover(url, ca).await?,
         });
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if all.len() >= ISSUERS_MAX && !all.contains_key(&place) {
-            all.clear();
-        }
-        all.insert(place, (Instant::now(), Arc::clone(&known)));
+        self.0.insert(key, (Instant::now(), Arc::clone(&known)));
         Ok(known)
     }
 }

@@ -216,7 +216,7 @@ pub struct Guard {
     settings: Settings,
     cache: RwLock<Cache>,
     last_number: AtomicU64,
-    visitors: RemoteTokenCache,
+    remote_tokens: RemoteTokenCache,
 }
 
 impl Guard {
@@ -227,7 +227,7 @@ impl Guard {
             settings,
             cache: RwLock::default(),
             last_number: AtomicU64::new(0),
-            visitors: RemoteTokenCache::default(),
+            remote_tokens: RemoteTokenCache::default(),
         }
     }
 
@@ -263,13 +263,13 @@ impl Guard {
     /// Returns whether a cached result from another datacenter is still valid.
     #[must_use]
     pub fn knows_visitor(&self, secret: &Token, now: Timestamp) -> bool {
-        self.visitors.are_fresh(secret, now)
+        self.remote_tokens.is_fresh(secret, now)
     }
 
     /// Caches the token that the primary datacenter returned for a secret, if it exists. It is treated like a token in
     /// the local state.
     pub fn insert_remote_token(&self, secret: &Token, token: Option<Arc<AclToken>>, until: Timestamp) {
-        self.visitors.put(secret.clone(), token, until);
+        self.remote_tokens.insert(secret.clone(), token, until);
         let mut cache = self.cache.write().unwrap_or_else(PoisonError::into_inner);
         cache.by_secret.remove(secret);
         if *secret == Token::new(ANONYMOUS_SECRET) {
@@ -279,8 +279,8 @@ impl Guard {
 
     /// Extends the lifetime of a cached token because the primary datacenter is unreachable.
     pub fn extend_remote_token(&self, secret: &Token, until: Timestamp) {
-        if let Some(token) = self.visitors.token(secret) {
-            self.visitors.put(secret.clone(), Some(token), until);
+        if let Some(token) = self.remote_tokens.token(secret) {
+            self.remote_tokens.insert(secret.clone(), Some(token), until);
         }
     }
 
@@ -290,7 +290,7 @@ impl Guard {
         let anonymous = Token::new(ANONYMOUS_SECRET);
         let is_anonymous = secret.secret().is_empty() || *secret == anonymous;
         let shown = if is_anonymous { &anonymous } else { secret };
-        let token = view.acl_token_by_secret(shown).cloned().or_else(|| self.visitors.token(shown));
+        let token = view.acl_token_by_secret(shown).cloned().or_else(|| self.remote_tokens.token(shown));
         if token.is_none() && !is_anonymous {
             let is_bootstrapped = !self.settings.is_primary || view.acl_bootstrap_index() != 0;
             return Err(if is_bootstrapped { not_found() } else { not_bootstrapped() });

@@ -1,12 +1,12 @@
 //! Cache of tokens from the primary datacenter, for datacenters without token replication.
 
-use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use bounded_cache::BoundedCache;
 use model::{AclToken, Timestamp, Token};
 
-/// Maximum number of cached tokens. If it is reached, the cache is cleared.
-const VISITORS_MAX: usize = 10_000;
+/// Maximum number of cached tokens.
+const TOKENS_MAX: usize = 10_000;
 
 #[derive(Clone, Debug)]
 struct RemoteToken {
@@ -16,24 +16,25 @@ struct RemoteToken {
 }
 
 /// Cache of tokens that were resolved in the primary datacenter.
-#[derive(Default)]
-pub(super) struct RemoteTokenCache(RwLock<HashMap<Token, RemoteToken>>);
+pub(super) struct RemoteTokenCache(BoundedCache<Token, RemoteToken>);
+
+impl Default for RemoteTokenCache {
+    fn default() -> Self {
+        Self(BoundedCache::new(TOKENS_MAX))
+    }
+}
 
 impl RemoteTokenCache {
     pub(super) fn token(&self, secret: &Token) -> Option<Arc<AclToken>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(secret)?.token.clone()
+        self.0.get(secret)?.token
     }
 
     /// Returns whether the cached result for a token is still valid.
-    pub(super) fn are_fresh(&self, secret: &Token, now: Timestamp) -> bool {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(secret).is_some_and(|visitor| now < visitor.until)
+    pub(super) fn is_fresh(&self, secret: &Token, now: Timestamp) -> bool {
+        self.0.get(secret).is_some_and(|cached| now < cached.until)
     }
 
-    pub(super) fn put(&self, secret: Token, token: Option<Arc<AclToken>>, until: Timestamp) {
-        let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        if all.len() >= VISITORS_MAX && !all.contains_key(&secret) {
-            all.clear();
-        }
-        all.insert(secret, RemoteToken { token, until });
+    pub(super) fn insert(&self, secret: Token, token: Option<Arc<AclToken>>, until: Timestamp) {
+        self.0.insert(secret, RemoteToken { token, until });
     }
 }
