@@ -26,18 +26,18 @@ const FILES_INTERVAL: Duration = Duration::from_secs(3);
 pub type ReadAgain = Arc<dyn Fn(&[Source]) -> Result<Loaded, String> + Send + Sync>;
 
 /// The same function, with the sources received from the servers already applied.
-type Reread<'a> = &'a (dyn Fn() -> Result<Loaded, String> + Send + Sync);
+type ConfigLoader<'a> = &'a (dyn Fn() -> Result<Loaded, String> + Send + Sync);
 
 /// Way in which the agent stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum StopMode {
     /// The agent leaves the cluster.
     Leave,
     /// The agent remains a member, which the others mark as failed until it returns.
     Stop,
 }
 
-impl Ending {
+impl StopMode {
     /// Returns the exit code of the process, as in Consul: service managers restart an agent that did not leave.
     #[must_use]
     pub fn exit_code(self) -> u8 {
@@ -52,13 +52,13 @@ impl Ending {
 ///
 /// # Errors
 /// Fails when a part cannot start or stops unexpectedly; the message names the cause and the fix.
-pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<Ending> {
+pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<StopMode> {
     let mut signals = Signals::listen()?;
     let (loaded, introduced, told) = tokio::select! {
         introduced = introduce(loaded, &read_again) => introduced?,
         signal = signals.next() => {
             tracing::info!(target: "agent::agent", ?signal, "Caught while waiting for a certificate from the servers");
-            return Ok(Ending::Stop);
+            return Ok(StopMode::Stop);
         }
     };
     let (orders, queue) = ControlHandle::channel();
@@ -68,17 +68,17 @@ pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<Ending
     let _pid_file = config.pid_file.as_deref().map(PidFile::write).transpose()?;
     tracing::info!(target: "agent::agent", "Consul agent running!");
     let reread = || read_again(&told);
-    let result = obey(&mut parts, (&config, &mut settings), &reread, &mut signals, queue).await;
+    let result = run_until_stopped(&mut parts, (&config, &mut settings), &reread, &mut signals, queue).await;
     parts.notifier.stopping();
     let mut ending = match &result {
         Ok((ending, _)) => *ending,
-        Err(_) => Ending::Stop,
+        Err(_) => StopMode::Stop,
     };
     tokio::select! {
         () = end(&parts, &config, ending) => {}
         signal = signals.next_ending() => {
             tracing::info!(target: "agent::agent", ?signal, "Caught second signal, Exiting");
-            ending = Ending::Stop;
+            ending = StopMode::Stop;
         }
     }
     let (_, answer) = result?;
@@ -131,13 +131,13 @@ async fn introduce(
 type Answer = Option<tokio::sync::oneshot::Sender<()>>;
 
 /// Handles control requests and signals until the agent must stop.
-async fn obey(
+async fn run_until_stopped(
     parts: &mut RunningAgent,
     (config, settings): (&Config, &mut Settings),
-    read_again: Reread<'_>,
+    read_again: ConfigLoader<'_>,
     signals: &mut Signals,
     mut queue: mpsc::Receiver<ControlRequest>,
-) -> anyhow::Result<(Ending, Answer)> {
+) -> anyhow::Result<(StopMode, Answer)> {
     let mut files = tokio::time::interval(FILES_INTERVAL);
     let joined = parts.joined.clone();
     files.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -150,12 +150,12 @@ async fn obey(
                 }
             }
             order = queue.recv() => match order {
-                Some(ControlRequest::Leave(answer)) => return Ok((Ending::Leave, Some(answer))),
+                Some(ControlRequest::Leave(answer)) => return Ok((StopMode::Leave, Some(answer))),
                 Some(ControlRequest::Reload(answer)) => {
                     // The caller may have disconnected.
                     let _ = answer.send(reload(parts, settings, read_again).await);
                 }
-                None => return Ok((Ending::Stop, None)),
+                None => return Ok((StopMode::Stop, None)),
             },
             signal = signals.next() => {
                 tracing::info!(target: "agent::agent", ?signal, "Caught");
@@ -167,7 +167,7 @@ async fn obey(
                     ReceivedSignal::Terminate => config.leave_on_terminate,
                     ReceivedSignal::Interrupt => !config.skip_leave_on_interrupt,
                 };
-                return Ok((if leaves { Ending::Leave } else { Ending::Stop }, None));
+                return Ok((if leaves { StopMode::Leave } else { StopMode::Stop }, None));
             }
             () = joined.notified(), if !parts.notifier.is_ready() => parts.notifier.ready(),
             failure = parts.failure() => return Err(failure),
@@ -176,9 +176,9 @@ async fn obey(
 }
 
 /// Prepares the shutdown: leaves the cluster or transfers leadership.
-async fn end(parts: &RunningAgent, config: &Config, ending: Ending) {
+async fn end(parts: &RunningAgent, config: &Config, ending: StopMode) {
     match ending {
-        Ending::Leave => {
+        StopMode::Leave => {
             tracing::info!(target: "agent::agent", "Gracefully shutting down agent...");
             if let Some(server) = &parts.server {
                 server.leave_raft().await;
@@ -192,7 +192,7 @@ async fn end(parts: &RunningAgent, config: &Config, ending: Ending) {
                 tokio::time::sleep(config.performance.leave_drain_time).await;
             }
         }
-        Ending::Stop => {
+        StopMode::Stop => {
             tracing::info!(target: "agent::agent", "Graceful leave disabled. Exiting");
             if let Some(server) = &parts.server {
                 server.hand_over().await;
@@ -201,14 +201,14 @@ async fn end(parts: &RunningAgent, config: &Config, ending: Ending) {
     }
 }
 
-async fn reload_and_tell(parts: &RunningAgent, settings: &mut Settings, read_again: Reread<'_>) {
+async fn reload_and_tell(parts: &RunningAgent, settings: &mut Settings, read_again: ConfigLoader<'_>) {
     if let Err(error) = reload(parts, settings, read_again).await {
         tracing::error!(target: "agent::agent", %error, "Failed to reload; keeping the previous configuration");
     }
 }
 
 /// Reloads the configuration and notifies the service manager at the start and the end.
-async fn reload(parts: &RunningAgent, settings: &mut Settings, read_again: Reread<'_>) -> Result<(), String> {
+async fn reload(parts: &RunningAgent, settings: &mut Settings, read_again: ConfigLoader<'_>) -> Result<(), String> {
     parts.notifier.reloading();
     let reloaded = use_new_settings(parts, settings, read_again).await;
     parts.notifier.reloaded();
@@ -217,7 +217,11 @@ async fn reload(parts: &RunningAgent, settings: &mut Settings, read_again: Rerea
 
 /// Reloads the configuration and applies the settings that can change at run time. The log names the settings that
 /// require a restart.
-async fn use_new_settings(parts: &RunningAgent, settings: &mut Settings, read_again: Reread<'_>) -> Result<(), String> {
+async fn use_new_settings(
+    parts: &RunningAgent,
+    settings: &mut Settings,
+    read_again: ConfigLoader<'_>,
+) -> Result<(), String> {
     let Loaded { config, warnings, settings: new } = read_again()?;
     for warning in warnings {
         tracing::warn!(target: "agent::agent", "{warning}");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use backend::tokens::Tokens;
 use client::tls::TlsSettings;
 use config::Config;
-use http_api::AgentFacts;
+use http_api::AgentContext;
 use http_api::agent::{Identity, StatGroups};
 use http_api::control::ControlHandle;
 use local::events::Events;
@@ -78,9 +78,9 @@ pub(crate) fn facts(
     events: Arc<Events>,
     raft: Option<&RaftNode>,
     orders: ControlHandle,
-) -> Arc<AgentFacts> {
+) -> Arc<AgentContext> {
     let (raft, members) = (raft.cloned(), lan.clone());
-    Arc::new(AgentFacts {
+    Arc::new(AgentContext {
         local: local.clone(),
         lan: lan.clone(),
         wan,

@@ -9,17 +9,17 @@ use anyhow::{Context as _, Result, bail};
 use backend::Backend;
 use backend::ca_client::{self, Signed, WAIT};
 use backend::tokens::{self, Tokens};
-use config::{AutoConfigMethod, Config, Introduction};
+use config::{AutoConfigMethod, AutoConfigSettings, Config};
 use connect_ca::{Identity, IssuedCertificate, new_request};
 use model::{Json, Token};
 use rand::Rng as _;
 use rand::seq::SliceRandom as _;
 use rpc::auto_config::{AutoConfigRequest, AutoConfigResponse, TrustInfo};
 use rpc::connection::Connection;
-use rpc::frame::{Greeting, Lane};
+use rpc::frame::{HandshakeRequest, Lane};
 use rpc::limits::CALL_TIMEOUT;
 use rpc::message::{self, Method};
-use rpc::tls::{AgentTls, Given};
+use rpc::tls::{AgentTls, RuntimeCertificates};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde::{Deserialize, Serialize};
@@ -52,12 +52,12 @@ impl AutoConfigResult {
     ///
     /// # Errors
     /// Fails when the certificate or the key is invalid.
-    pub fn given(&self) -> Result<Given> {
+    pub fn given(&self) -> Result<RuntimeCertificates> {
         let chain = CertificateDer::pem_slice_iter(self.certificate.cert_pem.as_bytes()).collect::<Result<Vec<_>, _>>();
         let key = PrivateKeyDer::from_pem_slice(self.certificate.private_key_pem.as_bytes());
         let identity = (chain.context("the certificate of the servers")?, key.context("the key of the certificate")?);
         let of_servers = self.place.authorities.iter().map(|der| CertificateDer::from(der.clone())).collect();
-        Ok(Given { identity: Some(identity), of_servers, ..Given::default() })
+        Ok(RuntimeCertificates { identity: Some(identity), of_servers, ..RuntimeCertificates::default() })
     }
 
     /// Returns the time of the next certificate renewal, which is the current time if the certificate is invalid.
@@ -73,7 +73,7 @@ impl AutoConfigResult {
 /// Client of `auto_encrypt` and `auto_config`.
 struct AutoConfigClient<'a> {
     config: &'a Config,
-    introduction: &'a Introduction,
+    introduction: &'a AutoConfigSettings,
     tls: &'a AgentTls,
     token: Token,
 }
@@ -91,7 +91,7 @@ pub async fn introduce(config: &Config, tls: &AgentTls, token: Token) -> Result<
         return Ok(Some(introduced));
     }
     let guest = AutoConfigClient { config, introduction: &config.introduction, tls, token };
-    let introduced = guest.ask_until_helped(by).await?;
+    let introduced = guest.request_until_answered(by).await?;
     if let Some(path) = kept {
         tokens::write(&path, &introduced).with_context(|| format!("cannot write {}", path.display()))?;
     }
@@ -106,7 +106,7 @@ fn read(path: &Path) -> Option<AutoConfigResult> {
 }
 
 impl AutoConfigClient<'_> {
-    async fn ask_until_helped(&self, by: &AutoConfigMethod) -> Result<AutoConfigResult> {
+    async fn request_until_answered(&self, by: &AutoConfigMethod) -> Result<AutoConfigResult> {
         let port = self.config.ports.server;
         let (entries, is_join) = match by {
             AutoConfigMethod::Token => (self.config.retry_join.clone(), true),
@@ -152,7 +152,8 @@ impl AutoConfigClient<'_> {
 
     async fn ask(&self, address: SocketAddr, by: &AutoConfigMethod) -> Result<AutoConfigResult> {
         let dial = self.tls.dial_without_client_cert().map_err(anyhow::Error::msg)?;
-        let connection = Connection::open(address, Greeting { lane: Lane::Introductions, server: None }, dial).await?;
+        let connection =
+            Connection::open(address, HandshakeRequest { lane: Lane::Introductions, server: None }, dial).await?;
         let AutoConfigResponse::TrustInfo(place) = plead(&connection, &AutoConfigRequest::TrustInfo).await? else {
             bail!("unexpected response")
         };
@@ -204,7 +205,7 @@ fn identity(config: &Config, trust_domain: &str) -> Identity {
     }
 }
 
-fn answers_to(introduction: &Introduction) -> (Vec<String>, Vec<std::net::IpAddr>) {
+fn answers_to(introduction: &AutoConfigSettings) -> (Vec<String>, Vec<std::net::IpAddr>) {
     let names = std::iter::once(LOCALHOST.to_owned()).chain(introduction.names.iter().cloned());
     let own = [std::net::Ipv4Addr::LOCALHOST.into(), std::net::Ipv6Addr::LOCALHOST.into()];
     (names.collect(), own.into_iter().chain(introduction.addresses.iter().copied()).collect())
@@ -212,7 +213,7 @@ fn answers_to(introduction: &Introduction) -> (Vec<String>, Vec<std::net::IpAddr
 
 /// Renews the certificate before it expires and when the servers' root CA changes. If it has expired, for example
 /// because the machine was suspended, the agent requests a new one as at the start.
-pub async fn keep(
+pub async fn renew_certificate(
     config: Arc<Config>,
     tls: Arc<AgentTls>,
     backend: Backend,

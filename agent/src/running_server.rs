@@ -137,7 +137,7 @@ impl RunningServer {
                 versions: config.limits.kv_history_versions,
                 bytes: config.limits.kv_history_max_bytes,
             },
-            brake_percent: config.mass_failure_brake_percent,
+            failure_limit_percent: config.mass_failure_limit_percent,
             mesh: config.connect.clone(),
             tokens: tokens.clone(),
         };

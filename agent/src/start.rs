@@ -19,7 +19,7 @@ use client::dial::CheckTls;
 use client::tls::TlsSettings;
 use config::Config;
 use http_api::control::ControlHandle;
-use http_api::{AgentFacts, HttpState};
+use http_api::{AgentContext, HttpState};
 use local::events::Events;
 use local::remote_exec::RemoteExec;
 use local::watch::run::Watches;
@@ -198,7 +198,7 @@ pub(crate) async fn start(
     tasks.spawn(events.clone().run(heard, remote_exec(&config, &backend, &tokens)));
     let raft = server.as_ref().map(RunningServer::raft);
     let facts = agent_info::facts((&config, shown), &local, (&lan, wan.clone()), events, raft, orders);
-    tell_coordinates(&config, &tasks, &lan, &backend, &tokens);
+    start_coordinate_updates(&config, &tasks, &lan, &backend, &tokens);
     let dns = start_interfaces(&config, &tasks, &rights, &backend, facts, (sockets, tls_proxies, limit.clone()))?;
     tasks.spawn(tls.clone().follow_files(rpc::tls::LOOK_INTERVAL));
     let watches = WatchRunner::run(&config)?;
@@ -238,7 +238,7 @@ fn remote_exec(config: &Config, backend: &Backend, tokens: &Arc<Tokens>) -> Opti
 }
 
 /// Starts sending the agent's network coordinates to the servers, if this is enabled.
-fn tell_coordinates(config: &Config, tasks: &Tasks, lan: &Pool, backend: &Backend, tokens: &Arc<Tokens>) {
+fn start_coordinate_updates(config: &Config, tasks: &Tasks, lan: &Pool, backend: &Backend, tokens: &Arc<Tokens>) {
     if !config.disable_coordinates {
         let node = NodeName::new(&config.node_name);
         tasks.spawn(coordinates::run(backend.clone(), lan.clone(), node, tokens.clone()));
@@ -273,7 +273,7 @@ fn follow_authority(
     let (tls, backend) = (tls.clone(), backend.clone());
     if let Some(introduced) = introduced {
         tls.give(introduced.given()?).context("the certificate issued by the servers")?;
-        tasks.spawn(auto_config::keep(config.clone(), tls, backend, tokens.clone(), introduced));
+        tasks.spawn(auto_config::renew_certificate(config.clone(), tls, backend, tokens.clone(), introduced));
     } else if config.introduction.is_offered() {
         tasks.spawn(server_runtime::auto_config::follow_roots(tls, backend));
     }
@@ -422,7 +422,7 @@ async fn start_registrations(
 ) -> Result<Arc<LocalAgent>> {
     let (services, checks) = definitions(config, &settings.tokens)?;
     let asked = backend.clone();
-    let ask: local::Ask = Arc::new(move |request| {
+    let ask: local::ServerCall = Arc::new(move |request| {
         let backend = asked.clone();
         Box::pin(async move { backend.call(request).await })
     });
@@ -488,7 +488,7 @@ fn start_interfaces(
     tasks: &Tasks,
     rights: &AclResolver,
     backend: &Backend,
-    agent: Arc<AgentFacts>,
+    agent: Arc<AgentContext>,
     (sockets, tls_proxies, http_connections): (Sockets, mpsc::Receiver<ProxyConnection>, Arc<ConnectionLimiter>),
 ) -> Result<Arc<dns_server::Current>> {
     let audit = config.audit.as_ref().map(Audit::open).transpose().context("cannot open the audit log")?;
@@ -559,7 +559,7 @@ fn ui_settings(config: &Config) -> http_api::UiSettings {
         acls: config.acl.enabled,
         dashboards: config.ui.dashboards.clone().into_iter().collect(),
         dir: config.ui.dir.clone(),
-        has_figures: config.ui.metrics.is_some(),
+        has_metrics: config.ui.metrics.is_some(),
     }
 }
 

@@ -16,20 +16,20 @@ use http_api::answer;
 use http_api::path::{Path, resolve_path};
 use tokio::runtime::Runtime;
 
-use super::lone::Lone;
+use super::standalone::StandaloneAgent;
 
 /// Maximum length of a response that is read.
 const ANSWER_MAX: usize = 1 << 20;
 
 struct World {
     runtime: Runtime,
-    agent: Lone,
+    agent: StandaloneAgent,
     dns: DnsServer,
 }
 
 static WORLD: LazyLock<World> = LazyLock::new(|| {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let agent = runtime.block_on(Lone::start());
+    let agent = runtime.block_on(StandaloneAgent::start());
     let freshness = Freshness { allows_stale: true, stale_ms_max: u64::MAX, uses_cache: false, cache_age_max: None };
     let recursors = Recursors::new(Vec::new(), Duration::from_secs(1));
     let dns = DnsServer::new(agent.state.backend.clone(), Settings::default(), freshness, recursors, Arc::default());

@@ -5,11 +5,11 @@
 
 mod gossip;
 mod http;
-#[expect(dead_code, reason = "only tests take orders")]
-#[path = "../../crates/http-api/src/lone.rs"]
-mod lone;
 mod peering;
 mod raft;
+#[expect(dead_code, reason = "only tests take orders")]
+#[path = "../../crates/http-api/src/standalone.rs"]
+mod standalone;
 mod state;
 mod text;
 

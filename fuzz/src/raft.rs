@@ -9,7 +9,7 @@ use raft::types::TypeConfig;
 use raft::wal::files::Folder;
 use raft::wal::record::{Header, put_raw};
 use raft::wal::recovery::recover;
-use rpc::frame::{Frame, Greeting, WELCOME_BYTES, Welcome};
+use rpc::frame::{Frame, HandshakeRequest, HandshakeResponse, WELCOME_BYTES};
 use rpc::limits::FRAME_TO_SERVER_MAX;
 use rpc::message::{self, Method};
 use server::request::Request;
@@ -20,10 +20,10 @@ use super::parts;
 /// Processes the frames of a connection and the messages of each method.
 pub(super) fn rpc(bytes: &[u8]) {
     if let Some(greeting) = bytes.first_chunk() {
-        let _ = Greeting::decode_after_first(*greeting);
+        let _ = HandshakeRequest::decode_after_first(*greeting);
     }
     if let Some(welcome) = bytes.first_chunk::<WELCOME_BYTES>() {
-        let _ = Welcome::decode(*welcome);
+        let _ = HandshakeResponse::decode(*welcome);
     }
     let mut buffer = BytesMut::from(bytes);
     while let Ok(Some(frame)) = Frame::decode(&mut buffer, FRAME_TO_SERVER_MAX) {

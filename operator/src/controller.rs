@@ -24,14 +24,14 @@ use crate::cluster::fetch::{KnownIds, Observed};
 use crate::cluster::names::{MANAGER, Names};
 use crate::diagnosis::explain_cluster;
 use crate::dns;
-use crate::events::{Reason, tell};
+use crate::events::{Reason, publish};
 use crate::metrics::Metrics;
 use crate::ownership::release;
 use crate::reconcile::{fail, reconcile};
 use crate::refusal::{is_final, sentence};
 use crate::resources::context::work;
 use crate::secrets::SecretError;
-use crate::secrets::copies::Copies;
+use crate::secrets::copies::SecretCopies;
 
 /// Maximum number of clusters with remembered times.
 const TIMES_MAX: usize = 10_000;
@@ -51,7 +51,7 @@ pub struct Context {
     /// Server IDs by pod.
     pub ids: KnownIds,
     /// Contents of the clusters' Secrets.
-    pub copies: Copies,
+    pub copies: SecretCopies,
     /// Metrics of the operator.
     pub metrics: Arc<Metrics>,
     /// The Prometheus operator is installed.
@@ -65,8 +65,8 @@ pub struct Context {
 
 impl Context {
     /// Publishes an event.
-    pub async fn tell(&self, cluster: &ConsulCluster, reason: Reason, note: &str) {
-        tell(&self.recorder, cluster, reason, note).await;
+    pub async fn publish(&self, cluster: &ConsulCluster, reason: Reason, note: &str) {
+        publish(&self.recorder, cluster, reason, note).await;
     }
 
     /// Returns the reasons why pods of a cluster are missing. The result is cached for [`DIAGNOSIS_INTERVAL`].
@@ -181,7 +181,7 @@ pub async fn run(client: Client, scope: Scope, metrics: Arc<Metrics>) {
         client: client.clone(),
         defaults: scope.defaults,
         ids: KnownIds::default(),
-        copies: Copies::default(),
+        copies: SecretCopies::default(),
         metrics,
         has_monitors: has_monitors(&client).await,
         recorder: Recorder::new(client.clone(), reporter),

@@ -70,7 +70,7 @@ pub const REASONS: &[(Reason, EventType)] = &[
 ];
 
 /// Publishes an event. Failures are only logged, because nothing depends on events.
-pub async fn tell(recorder: &Recorder, cluster: &ConsulCluster, reason: Reason, note: &str) {
+pub async fn publish(recorder: &Recorder, cluster: &ConsulCluster, reason: Reason, note: &str) {
     tracing::info!(cluster = display_name(cluster), ?reason, "{note}");
     let kind = REASONS.iter().find(|(one, _)| *one == reason).map(|(_, kind)| kind);
     let event = Event {

@@ -14,10 +14,10 @@ pub async fn serve(address: &str, metrics: Arc<Metrics>) -> Result<()> {
     let listener = TcpListener::bind(address)
         .await
         .with_context(|| format!("cannot listen on {address} for health checks; choose another with --health-addr"))?;
-    let figures = move || {
+    let series = move || {
         let text = metrics.text();
         async move { ([("content-type", "text/plain; version=0.0.4")], text) }
     };
-    let router = Router::new().route("/healthz", get(|| async { "ok\n" })).route("/metrics", get(figures));
+    let router = Router::new().route("/healthz", get(|| async { "ok\n" })).route("/metrics", get(series));
     axum::serve(listener, router).await.context("the health check listener stopped")
 }

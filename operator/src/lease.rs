@@ -33,7 +33,7 @@ enum Verdict {
 
 /// Time since the current version of a Lease was first seen.
 #[derive(Debug)]
-struct Seen {
+struct Observation {
     version: String,
     since: Instant,
 }
@@ -52,7 +52,7 @@ fn evaluate(holder: Option<&str>, me: &str, unchanged: Duration) -> Verdict {
 pub struct Election {
     api: Api<Lease>,
     me: String,
-    seen: Option<Seen>,
+    seen: Option<Observation>,
 }
 
 impl Election {
@@ -124,7 +124,7 @@ impl Election {
         let version = lease.resource_version().unwrap_or_default();
         let seen = match self.seen.take() {
             Some(seen) if seen.version == version => seen,
-            _ => Seen { version, since: Instant::now() },
+            _ => Observation { version, since: Instant::now() },
         };
         let unchanged = seen.since.elapsed();
         self.seen = Some(seen);

@@ -228,7 +228,7 @@ async fn work(
             async { tokio::join!(controller::run(client.clone(), scope, metrics), custom_resources::run(shell)) };
         tokio::select! {
             _ = controllers => {}
-            () = webhook::keep_authority(&client, webhook) => {}
+            () = webhook::maintain_ca(&client, webhook) => {}
         }
     });
     match &mut election {

@@ -9,7 +9,7 @@ use std::time::Duration;
 const LABELS_MAX: usize = 64;
 
 /// Name, type and help text of each metric.
-const FIGURES: &[(&str, &str, &str)] = &[
+const METRICS: &[(&str, &str, &str)] = &[
     ("concord_operator_passes_total", "counter", "Reconciliations of clusters, by result."),
     ("concord_operator_pass_seconds_total", "counter", "Time spent in reconciliations."),
     ("concord_operator_actions_total", "counter", "Disruptive actions, by kind."),
@@ -42,25 +42,25 @@ impl Metrics {
 
     /// Records whether this replica is the leader.
     pub fn leads(&self, leads: bool) {
-        let mut figures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        figures.insert(("concord_operator_is_leader", String::new()), f64::from(u8::from(leads)));
+        let mut series = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        series.insert(("concord_operator_is_leader", String::new()), f64::from(u8::from(leads)));
     }
 
     fn add(&self, name: &'static str, label: &str, amount: f64) {
-        let mut figures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_known = figures.contains_key(&(name, label.to_owned()));
-        let label = if is_known || figures.len() < LABELS_MAX { label } else { "other" };
-        *figures.entry((name, label.to_owned())).or_default() += amount;
+        let mut series = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_known = series.contains_key(&(name, label.to_owned()));
+        let label = if is_known || series.len() < LABELS_MAX { label } else { "other" };
+        *series.entry((name, label.to_owned())).or_default() += amount;
     }
 
     /// Returns all metrics in the text format.
     pub fn text(&self) -> String {
-        let figures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let series = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut text = String::new();
-        for (name, kind, help) in FIGURES {
+        for (name, kind, help) in METRICS {
             // Writing to a string cannot fail.
             let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
-            for ((_, label), value) in figures.iter().filter(|((of, _), _)| of == name) {
+            for ((_, label), value) in series.iter().filter(|((of, _), _)| of == name) {
                 let label = if label.is_empty() { String::new() } else { format!("{{kind=\"{label}\"}}") };
                 let _ = writeln!(text, "{name}{label} {value}");
             }

@@ -17,7 +17,7 @@ use crate::cluster::build::config::client_settings;
 use crate::cluster::build::{Input, build, display_name, pods};
 use crate::cluster::fetch::{Observed, fetch};
 use crate::cluster::names::{MANAGER, Names};
-use crate::cluster::plan::{Action, Memory, Plan, Wanted, plan, time_seconds, time_text};
+use crate::cluster::plan::{Action, Plan, PlanSpec, PlanState, plan, time_seconds, time_text};
 use crate::cluster::request::Request;
 use crate::cluster::status::{Outcome, failed, is_true, status};
 use crate::cluster::validate::validate;
@@ -48,10 +48,10 @@ const DEPARTED_INTERVAL: Duration = Duration::from_secs(20);
 pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Duration, ReconcileError> {
     let names = Names::of(cluster);
     let now = Timestamp::now().as_second();
-    let memory = Memory::of(cluster);
+    let memory = PlanState::of(cluster);
     let mut outcome = Outcome::default();
     if cluster.spec.paused {
-        return Box::pin(look_only(context, cluster, &names, memory, now)).await;
+        return Box::pin(update_status(context, cluster, &names, memory, now)).await;
     }
     outcome.problems = validate(cluster);
     let request = match Request::of(cluster) {
@@ -80,7 +80,7 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
         outcome.core_dns = ensure_core_dns(context, cluster, &observed).await;
         if !cluster.spec.hibernate {
             outcome.acl = ensure_acl(context, cluster, &names, &observed, &kept).await;
-            decided = plan(&Wanted::of(cluster, request.clone(), now), &observed, &memory, now);
+            decided = plan(&PlanSpec::of(cluster, request.clone(), now), &observed, &memory, now);
             Box::pin(ensure_gossip_key(context, cluster, &kept, request.as_ref(), &mut decided, now)).await?;
             remove_departed(context, cluster, &observed).await;
         }
@@ -107,7 +107,7 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
 async fn ensure_objects(
     context: &Context,
     cluster: &ConsulCluster,
-    memory: &Memory,
+    memory: &PlanState,
     material: &Material,
     observed: &mut Observed,
     outcome: &mut Outcome,
@@ -180,7 +180,7 @@ async fn remove_departed(context: &Context, cluster: &ConsulCluster, observed: &
         match consul.force_leave(node, false).await {
             Ok(()) => {
                 let note = format!("{node} no longer has a client agent and left the catalog");
-                context.tell(cluster, Reason::AgentRemoved, &note).await;
+                context.publish(cluster, Reason::AgentRemoved, &note).await;
             }
             Err(error) => tracing::info!("{node} cannot leave the catalog yet: {error}"),
         }
@@ -197,14 +197,14 @@ async fn carry_out(context: &Context, cluster: &ConsulCluster, observed: &Observ
     match result {
         Ok(Some((reason, note))) => {
             context.metrics.action(&format!("{reason:?}"));
-            context.tell(cluster, reason, &note).await;
+            context.publish(cluster, reason, &note).await;
         }
         Ok(None) => {}
         Err(error) => {
             if lasts || error.is_final() {
                 failure.push(error.to_string());
             }
-            context.tell(cluster, Reason::ActionFailed, &error.to_string()).await;
+            context.publish(cluster, Reason::ActionFailed, &error.to_string()).await;
         }
     }
     context.remember("action", cluster, failure);
@@ -215,7 +215,7 @@ async fn missing_pods(
     context: &Context,
     cluster: &ConsulCluster,
     observed: &Observed,
-    memory: &Memory,
+    memory: &PlanState,
 ) -> kube::Result<Vec<String>> {
     let (spec, clients) = (&cluster.spec, &observed.clients);
     let size = memory.size_or(spec.server.replicas);
@@ -247,15 +247,15 @@ async fn ensure_secrets(
     if cluster.spec.federation.follows() {
         take_over(&context.client, &store, cluster).await?;
     }
-    store.keep(cluster, request, now).await
+    store.ensure(cluster, request, now).await
 }
 
 /// Updates only the status of a paused cluster.
-async fn look_only(
+async fn update_status(
     context: &Context,
     cluster: &ConsulCluster,
     names: &Names,
-    memory: Memory,
+    memory: PlanState,
     now: i64,
 ) -> Result<Duration, ReconcileError> {
     let token = management_token(&context.client, names).await?;
@@ -292,7 +292,7 @@ async fn ensure_core_dns(
     match dns::insert(&context.client, cluster, address).await {
         Ok(changed) => {
             if changed {
-                context.tell(cluster, Reason::CoreDNSPatched, "CoreDNS sends the domain to the cluster").await;
+                context.publish(cluster, Reason::CoreDNSPatched, "CoreDNS sends the domain to the cluster").await;
             }
             Some(Ok(()))
         }
@@ -326,7 +326,7 @@ async fn ensure_acl(
     if cluster.spec.federation.follows() {
         return Some(acl::arrived(&client).await);
     }
-    let kept = acl::keep(&client, &kept.material.agent, cluster.spec.acl.anonymous).await;
+    let kept = acl::ensure(&client, &kept.material.agent, cluster.spec.acl.anonymous).await;
     Some(kept.map_err(|error| error.to_string()))
 }
 
@@ -368,7 +368,7 @@ async fn ensure_gossip_key(
         KeyStep::Write(mut written) => {
             if !is_changing {
                 written.by = request.map(|request| request.id.clone()).unwrap_or_default();
-                context.tell(cluster, Reason::GossipKeyRotation, "started to rotate the gossip key").await;
+                context.publish(cluster, Reason::GossipKeyRotation, "started to rotate the gossip key").await;
             }
             Store::new(&context.client, names).write_gossip(&written).await?;
             "WriteSecret"
@@ -415,7 +415,7 @@ async fn report(context: &Context, cluster: &ConsulCluster, new: &ConsulClusterS
         context.metrics.operation(&ended.type_, seconds);
     }
     for (reason, note) in changes(&old, new) {
-        context.tell(cluster, reason, &note).await;
+        context.publish(cluster, reason, &note).await;
     }
     Ok(true)
 }

@@ -121,7 +121,7 @@ async fn settings(client: &Client, defaults: &Defaults) -> Result<Settings, Stri
 }
 
 /// Creates and rotates the CA, and keeps it in the webhook's configuration. Never ends.
-pub async fn keep_authority(client: &Client, namespace: Option<String>) {
+pub async fn maintain_ca(client: &Client, namespace: Option<String>) {
     let Some(namespace) = namespace else { return std::future::pending().await };
     let mut retry = RETRY;
     loop {

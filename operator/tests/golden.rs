@@ -9,7 +9,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use model::Token;
 use operator::cluster::build::{Defaults, Input, Objects, build};
 use operator::cluster::names::Names;
-use operator::cluster::plan::Memory;
+use operator::cluster::plan::PlanState;
 use operator::cluster::validate::validate;
 use operator::secrets::Material;
 use operator::secrets::gossip::Keys;
@@ -70,7 +70,7 @@ fn build_of(cluster: &ConsulCluster, dns_address: Option<&str>) -> Objects {
         cluster,
         names: Names::of(cluster),
         defaults: &defaults,
-        memory: &Memory::default(),
+        memory: &PlanState::default(),
         material: &material,
         dns_address,
         has_monitors: cluster.spec.acl.enabled,

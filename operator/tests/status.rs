@@ -3,7 +3,7 @@
 use k8s_openapi::jiff::Timestamp;
 use operator::cluster::build::Defaults;
 use operator::cluster::fetch::{Observed, Workload};
-use operator::cluster::plan::{Memory, Plan};
+use operator::cluster::plan::{Plan, PlanState};
 use operator::cluster::status::{Outcome, failed, status};
 use operator_api::{ConsulCluster, ConsulClusterStatus};
 
@@ -19,7 +19,7 @@ fn cluster() -> ConsulCluster {
 
 fn shown(outcome: &Outcome, bootstrapped: bool) -> ConsulClusterStatus {
     let defaults = Defaults { image: "concord:1".to_owned(), version: "1".to_owned() };
-    let plan = Plan { memory: Memory { size: 3, bootstrapped, ..Memory::default() }, ..Plan::default() };
+    let plan = Plan { memory: PlanState { size: 3, bootstrapped, ..PlanState::default() }, ..Plan::default() };
     let servers = Workload { exists: true, current: true, desired: 3, ready: 2, updated: 3 };
     let observed = Observed { servers, ..Observed::default() };
     status(&cluster(), &defaults, &observed, outcome, &plan, 0)

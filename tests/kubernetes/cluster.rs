@@ -23,7 +23,7 @@ pub fn becomes_ready(environment: &Environment) -> Result<()> {
     let start = Instant::now();
     environment.kubectl.run(&["apply", "-f", &environment.file("cluster.yaml")])?;
     environment.kubectl.run(&["wait", "--for=condition=Ready", "consulcluster/consul", "--timeout=120s"])?;
-    environment.figures.ours("apply -> 3 servers, 3 clients, leader", seconds(start.elapsed()));
+    environment.measurements.ours("apply -> 3 servers, 3 clients, leader", seconds(start.elapsed()));
     let servers = ["exec", "consul-server-0", "--", "consul", "operator", "autopilot", "set-config"];
     environment.kubectl.run(&[&servers[..], PATIENT].concat())?;
     // Times in the Kubernetes API have a resolution of one second.
@@ -34,7 +34,7 @@ pub fn becomes_ready(environment: &Environment) -> Result<()> {
     let last = scheduled.map(|one| clock(&text(&one, "/lastTransitionTime"))).max().unwrap_or_default();
     let created = clock(&text(&consul(environment)?, "/metadata/creationTimestamp"));
     environment
-        .figures
+        .measurements
         .ours("  of that, until the last volume was there", format!("about {} s", (last - created).rem_euclid(86_400)));
     Ok(())
 }

@@ -26,7 +26,7 @@ pub fn measure(environment: &Environment) -> Result<()> {
     let start = Instant::now();
     kubectl.apply(&manifest)?;
     wait_for("3 servers, 3 clients, leader", READY_MAX, || healthy(environment, &BTreeSet::new()))?;
-    environment.figures.consul("apply -> 3 servers, 3 clients, leader", seconds(start.elapsed()));
+    environment.measurements.consul("apply -> 3 servers, 3 clients, leader", seconds(start.elapsed()));
     let one = |arguments: &[&str]| {
         let leader = leader(environment)?;
         let mut all = vec!["delete", "pod", &leader, "--wait=false"];
@@ -74,13 +74,13 @@ fn disturb(environment: &Environment, gone: &BTreeSet<String>, act: impl FnOnce(
 }
 
 fn note(environment: &Environment, what: &str, outcome: Result<Outcome>) {
-    let figures = &environment.figures;
+    let measurements = &environment.measurements;
     let never = || format!("not in {} s", RECOVERED_MAX.as_secs());
     match outcome {
         Ok(outcome) => {
             let gap = if outcome.lost.is_some() { never() } else { format!("{:.2} s", outcome.gap_ms as f64 / 1000.0) };
-            figures.consul(&format!("{what}: writes stopped for"), gap);
-            figures.consul(&format!("{what}: ready again"), outcome.again.map_or_else(never, seconds));
+            measurements.consul(&format!("{what}: writes stopped for"), gap);
+            measurements.consul(&format!("{what}: ready again"), outcome.again.map_or_else(never, seconds));
             println!("real Consul, {what}: gap {} ms, {:?}, {:?}", outcome.gap_ms, outcome.again, outcome.lost);
         }
         Err(error) => println!("real Consul, {what}: {error:#}"),

@@ -43,7 +43,7 @@ pub fn register_and_resolve(environment: &Environment) -> Result<()> {
             Ok((name.starts_with("consul") || answer.contains(&address)).then_some(()))
         })?;
         if name.starts_with("web") {
-            environment.figures.ours("register in a pod -> resolved in another", seconds(start.elapsed()));
+            environment.measurements.ours("register in a pod -> resolved in another", seconds(start.elapsed()));
         }
     }
     let outside = kubectl.shell("shell-test-node2", "nslookup -type=a kubernetes.default.svc.cluster.local")?;

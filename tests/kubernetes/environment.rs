@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 
-use crate::figures::Figures;
 use crate::kubectl::Kubectl;
+use crate::measurements::Measurements;
 
 /// Environment of all tests.
 pub struct Environment {
@@ -28,7 +28,7 @@ pub struct Environment {
     /// Image of the real Consul, for comparisons.
     pub oracle_image: Option<String>,
     /// Measured values.
-    pub figures: Figures,
+    pub measurements: Measurements,
 }
 
 impl Environment {
@@ -47,7 +47,7 @@ impl Environment {
             shell_image: variable("CONCORD_SHELL_IMAGE")?,
             envoy_image: variable("CONCORD_ENVOY_IMAGE")?,
             oracle_image: std::env::var("CONCORD_ORACLE_IMAGE").ok(),
-            figures: Figures::new(std::env::var_os("CONCORD_FIGURES").map(PathBuf::from)),
+            measurements: Measurements::new(std::env::var_os("CONCORD_MEASUREMENTS").map(PathBuf::from)),
         })
     }
 

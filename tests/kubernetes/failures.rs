@@ -87,10 +87,10 @@ fn disturb(environment: &Environment, pods: &[String], act: impl FnOnce() -> Res
 
 /// Records the results of the writing clients.
 pub fn note(environment: &Environment, what: &str, report: &Report, again: Duration) {
-    let figures = &environment.figures;
-    figures.ours(&format!("{what}: writes stopped for"), format!("{:.2} s", report.gap_ms as f64 / 1000.0));
-    figures.ours(&format!("{what}: ready again"), seconds(again));
-    figures.ours(&format!("{what}: acknowledged, lost"), format!("{}, 0", report.acknowledged.len()));
+    let measurements = &environment.measurements;
+    measurements.ours(&format!("{what}: writes stopped for"), format!("{:.2} s", report.gap_ms as f64 / 1000.0));
+    measurements.ours(&format!("{what}: ready again"), seconds(again));
+    measurements.ours(&format!("{what}: acknowledged, lost"), format!("{}, 0", report.acknowledged.len()));
     println!(
         "{what}: gap {} ms, ready again after {}, {} errors {:?}",
         report.gap_ms,

@@ -36,7 +36,7 @@ pub fn two_datacenters(environment: &Environment) -> Result<()> {
     for site in [EAST, WEST] {
         ready(environment, site)?;
     }
-    environment.figures.ours("two datacenters: apply -> both ready", seconds(start.elapsed()));
+    environment.measurements.ours("two datacenters: apply -> both ready", seconds(start.elapsed()));
     on_their_own_nodes(environment)?;
     let world = World::of(environment)?;
     world.asks_across(WEST)?;
@@ -209,7 +209,9 @@ impl<'a> World<'a> {
             ensure!(read == "yes", "read {read:?}");
             Ok(Some(()))
         })?;
-        self.environment.figures.ours("two datacenters: the first woken -> asks the second", seconds(start.elapsed()));
+        self.environment
+            .measurements
+            .ours("two datacenters: the first woken -> asks the second", seconds(start.elapsed()));
         self.sees(WEST, EAST, 1)
     }
 }

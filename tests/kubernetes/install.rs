@@ -20,7 +20,7 @@ pub fn by_kubectl(environment: &Environment) -> Result<()> {
     kubectl.run(&["apply", "-f", &operator])?;
     kubectl.run(&["apply", "-f", &environment.file("cluster.yaml")])?;
     kubectl.run(&["wait", "--for=condition=Ready", "consulcluster/consul", "--timeout=120s"])?;
-    environment.figures.ours("operator.yaml + cluster.yaml on an empty cluster", seconds(start.elapsed()));
+    environment.measurements.ours("operator.yaml + cluster.yaml on an empty cluster", seconds(start.elapsed()));
     cluster_deleted(environment)?;
     kubectl.run(&["delete", "-f", &operator, "--timeout=60s"])?;
     let left = kubectl.run(&["get", "crds,clusterroles,clusterrolebindings", "-o", "name"])?;

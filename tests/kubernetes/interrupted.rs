@@ -88,7 +88,7 @@ impl Patient<'_> {
             ensure!(left.trim().is_empty(), "left behind: {left}");
             Ok(Some(()))
         })?;
-        self.environment.figures.ours("no operator: deleted with its data", seconds(start.elapsed()));
+        self.environment.measurements.ours("no operator: deleted with its data", seconds(start.elapsed()));
         kubectl.run(&["delete", "namespace", NAMESPACE, "--wait=false"]).map(drop)
     }
 
@@ -106,7 +106,7 @@ impl Patient<'_> {
             Trouble::Refused => format!("{troubles} requests refused"),
             Trouble::Doubled => format!("{starts} operators at once"),
         };
-        self.environment.figures.ours(&format!("{how}: {what}"), time);
+        self.environment.measurements.ours(&format!("{how}: {what}"), time);
         Ok(())
     }
 
@@ -118,7 +118,7 @@ impl Patient<'_> {
         let report = load.stop()?;
         let (written, gap) = (report.acknowledged.len(), report.gap_ms as f64 / 1000.0);
         self.environment
-            .figures
+            .measurements
             .ours(&format!("  acknowledged {written}, lost 0, writes stopped for"), format!("{gap:.2} s"));
         Ok(())
     }

@@ -4,23 +4,23 @@
 //! variables. With the argument `load`, `calls`, `http`, `exchange` or `trouble`, the same program runs inside the cluster's network.
 
 mod cluster;
-mod companions;
 mod compare;
 mod discovery;
 mod environment;
 mod failures;
 mod federation;
-mod figures;
 mod http;
 mod install;
 mod interrupted;
 mod kubectl;
-mod life;
+mod lifecycle;
 mod load;
+mod measurements;
 mod mesh;
 mod mesh_access;
 mod mesh_cost;
 mod refusals;
+mod resources;
 mod sidecar;
 mod trouble;
 
@@ -47,19 +47,19 @@ const CASES: &[Case] = &[
     ("deleting_the_leader_loses_nothing", failures::leader_deleted),
     ("killing_the_leader_loses_nothing", failures::leader_killed),
     ("losing_every_server_pod_at_once_loses_nothing", failures::all_servers_deleted),
-    ("a_backup_comes_back", companions::backup_and_restore),
-    ("an_operation_restarts_every_server", companions::restarted),
-    ("a_lost_volume_is_replaced", life::volume_lost),
-    ("a_drain_waits_for_the_disruption_budget", life::node_drained),
-    ("five_servers_and_three_again_lose_nothing", life::resized),
+    ("a_backup_comes_back", resources::backup_and_restore),
+    ("an_operation_restarts_every_server", resources::restarted),
+    ("a_lost_volume_is_replaced", lifecycle::volume_lost),
+    ("a_drain_waits_for_the_disruption_budget", lifecycle::node_drained),
+    ("five_servers_and_three_again_lose_nothing", lifecycle::resized),
     (
         "an_update_survives_a_sick_server_and_a_killed_operator",
-        life::updated_with_a_sick_server_and_without_its_operator,
+        lifecycle::updated_with_a_sick_server_and_without_its_operator,
     ),
-    ("the_gossip_key_is_changed_without_a_gap", life::gossip_key_rotated),
-    ("a_hibernated_cluster_wakes_with_all_it_had", life::hibernated),
-    ("a_lost_majority_goes_on_when_confirmed", life::majority_lost),
-    ("a_log_level_restarts_nothing", life::setting_taken_over),
+    ("the_gossip_key_is_changed_without_a_gap", lifecycle::gossip_key_rotated),
+    ("a_hibernated_cluster_wakes_with_all_it_had", lifecycle::hibernated),
+    ("a_lost_majority_goes_on_when_confirmed", lifecycle::majority_lost),
+    ("a_log_level_restarts_nothing", lifecycle::setting_taken_over),
     ("one_field_connects_pods_with_mutual_tls", mesh::one_field),
     ("pods_run_envoy_on_request", sidecar::on_request),
     ("pods_run_envoy_with_acls", sidecar::with_acls),
@@ -117,7 +117,7 @@ fn run(environment: &Environment, words: &[&str]) -> Result<ExitCode> {
             }
         }
     }
-    environment.figures.print()?;
+    environment.measurements.print()?;
     let verdict = if failed == 0 { "ok" } else { "FAILED" };
     println!("test result: {verdict}. {passed} passed; {failed} failed");
     Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })

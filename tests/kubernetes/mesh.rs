@@ -144,7 +144,9 @@ fn enabled_during_a_call(environment: &Environment) -> Result<()> {
             // The proxy of the node connects to the called pod with the address of that pod.
             Ok(address_of(kubectl, "api")?.contains(&caller(kubectl)?).then_some(()))
         })?;
-        environment.figures.ours("spec.mesh.enabled -> running pods call through mutual TLS", seconds(start.elapsed()));
+        environment
+            .measurements
+            .ours("spec.mesh.enabled -> running pods call through mutual TLS", seconds(start.elapsed()));
         let before = received()?;
         open.join().ok().context("the call panicked")??;
         ensure!(received()? == 10, "the open connection was interrupted after {before} lines");

@@ -139,10 +139,10 @@ pub fn measure(environment: &Environment) -> Result<()> {
     let report = |name: &str, before: (f64, f64), after: (f64, f64), outcome: &Value| {
         let number = |field: &str| outcome[field].as_f64().unwrap_or_default();
         let text = format!("{:.2} ms, {:.2} ms", number("p50"), number("p99"));
-        environment.figures.ours(&format!("{name}: latency, half and 99 %"), text);
+        environment.measurements.ours(&format!("{name}: latency, half and 99 %"), text);
         let requests = number("rate") * MEASURED.as_secs_f64();
         let text = format!("{:.0} us, {:.0} MB", (after.0 - before.0) / requests * 1e6, after.1);
-        environment.figures.ours(&format!("{name}: CPU per request, memory"), text);
+        environment.measurements.ours(&format!("{name}: CPU per request, memory"), text);
     };
     let outcome =
         wait_for("a plain call", READY_MAX, || Ok(call_from(&process_of(kubectl, "caller")?, &address).ok()))?;

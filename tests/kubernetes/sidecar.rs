@@ -74,7 +74,9 @@ pub fn on_request(environment: &Environment) -> Result<()> {
         kubectl.apply(&object.to_string())?;
     }
     kubectl.run(&["wait", "-n", NAMESPACE, "--for=condition=Available", "deployment", "--all", "--timeout=120s"])?;
-    environment.figures.ours("pods with Envoy as a sidecar container, from nothing to ready", seconds(start.elapsed()));
+    environment
+        .measurements
+        .ours("pods with Envoy as a sidecar container, from nothing to ready", seconds(start.elapsed()));
 
     // Envoy connects to the program in its pod through the loopback interface, a node proxy uses the address of the pod.
     for (from, address) in [("web", "127.0.0.1:1234"), ("plain", "api")] {

@@ -5,7 +5,7 @@ use operator::applied::Applied;
 use operator::cluster::apply::{Report, apply};
 use operator::cluster::build::{Defaults, Input, build};
 use operator::cluster::names::Names;
-use operator::cluster::plan::Memory;
+use operator::cluster::plan::PlanState;
 use operator::secrets::Material;
 use operator_api::ConsulCluster;
 use serde_json::{Value, json};
@@ -91,14 +91,14 @@ fn applied(world: &World, applied: &Applied, object: &Value) -> Report {
         cluster: &cluster,
         names: Names::of(&cluster),
         defaults: &defaults,
-        memory: &Memory::default(),
+        memory: &PlanState::default(),
         material: &Material::default(),
         dns_address: Some("10.96.0.53"),
         has_monitors: false,
         allows_host_path: true,
         namespace_created: "2026-12-21T08:00:00Z",
     });
-    let owner = cluster.metadata.uid.clone().expect("a UID");
+    let owner = cluster.metadata.uid.expect("a UID");
     let report = world.with_client(|client| async move { apply(&client, applied, NAMESPACE, &owner, &objects).await });
     report.unwrap_or_else(|error| panic!("{object}: {error}"))
 }

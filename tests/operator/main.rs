@@ -5,15 +5,15 @@
 //! `cargo test` alone cannot run them: `cargo xtask test operator` fetches the programs and sets the environment
 //! variables.
 
-mod agreement;
 mod applying;
 mod backups;
 mod catalog;
 mod declared;
+mod kubectl_plugin;
 mod kubelet;
+mod leader_election;
 mod mesh_access;
 mod operations;
-mod people;
 mod problems;
 mod world;
 
@@ -50,8 +50,8 @@ const CASES: &[Case] = &[
     ("a_node_cannot_choose_the_service_of_a_pod", mesh_access::annotations),
     ("operations_are_done_once_and_recorded", operations::one_shots),
     ("a_lost_server_is_removed_and_leaves", operations::lost_server),
-    ("of_two_operators_one_works", agreement::one_works),
-    ("the_plug_in_helps_people", people::plugin),
+    ("of_two_operators_one_works", leader_election::one_works),
+    ("the_plug_in_helps_people", kubectl_plugin::plugin),
     ("the_schedule_has_made_a_backup", backups::end_schedule),
     ("a_lost_consul_holds_nobody_up", declared::end_lost),
 ];

@@ -92,14 +92,14 @@ fn usage(fleet: &Fleet) -> Vec<Usage> {
 
 /// Reports whether a value in kilobytes, measured every minute, did not grow in the last third of the time compared
 /// with the one before.
-fn is_flat(what: &str, figures: &[u64]) -> bool {
-    let third = figures.len() / 3;
+fn is_flat(what: &str, samples: &[u64]) -> bool {
+    let third = samples.len() / 3;
     let middle = |part: &[u64]| {
         let mut part = part.to_vec();
         part.sort_unstable();
         part[part.len() / 2]
     };
-    let (before, after) = (middle(&figures[third..figures.len() - third]), middle(&figures[figures.len() - third..]));
+    let (before, after) = (middle(&samples[third..samples.len() - third]), middle(&samples[samples.len() - third..]));
     let is_flat = after <= before + before / 10 + SLACK_KB;
     println!("soak: {what}: {before} and later {after}: {}", if is_flat { "flat" } else { "GROWS" });
     is_flat
@@ -141,7 +141,7 @@ fn soak(minutes: u64, seed: u64) {
         let mut judged = users.judge(KEY_AGE);
         calls += judged.calls;
         broken.append(&mut judged.broken);
-        let each = |figure: fn(&Usage) -> u64| most.iter().map(figure).collect::<Vec<_>>();
+        let each = |field: fn(&Usage) -> u64| most.iter().map(field).collect::<Vec<_>>();
         let (memory, disk) = (each(|it| it.memory_kb / 1024), each(|it| it.disk_kb / 1024));
         let (descriptors, turns) = (each(|it| it.descriptors), churn.turns.load(Ordering::Relaxed));
         println!(

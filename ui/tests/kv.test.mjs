@@ -141,7 +141,7 @@ describe("keys", () => {
     await page.getByLabel("Value").press("Control+End");
     const before = Date.now();
     await page.keyboard.type("typed");
-    console.log(`figure: five letters typed into a value of 500 kB in ${Date.now() - before} ms`);
+    console.log(`measured: five letters typed into a value of 500 kB in ${Date.now() - before} ms`);
     await page.getByRole("button", { name: "Save" }).click();
     await page.getByText("Saved.").waitFor();
     assert.ok((await stored("big")).endsWith("value\ntyped"));

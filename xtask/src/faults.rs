@@ -131,16 +131,16 @@ impl Sum {
             println!("{text}");
             return self.failed.push(seed);
         };
-        let figure = |name: &str| {
+        let count = |name: &str| {
             let digits = line.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
             digits.and_then(|digits| digits.parse::<u64>().ok()).unwrap_or(0)
         };
         // The output contains the histories that are not linearizable.
-        println!("{}", if figure("broken") > 0 { text } else { line });
-        self.faults += figure("faults");
-        self.calls += figure("calls");
-        self.keys += figure("keys");
-        self.broken += figure("broken");
+        println!("{}", if count("broken") > 0 { text } else { line });
+        self.faults += count("faults");
+        self.calls += count("calls");
+        self.keys += count("keys");
+        self.broken += count("broken");
     }
 
     fn tell(&self, name: &str) {

@@ -116,7 +116,7 @@ fn is_sound(program: &Path, reader: &str, seconds: u64) -> Result<bool> {
     let output = command.output().context("cannot start libFuzzer")?;
     let text = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
-        let (inputs, places) = figures(&text);
+        let (inputs, places) = statistics(&text);
         println!("{reader}: {inputs} inputs, coverage {places}, no failures");
     } else {
         println!("{text}\n{reader}: failed; the input is in {}", folder.display());
@@ -125,7 +125,7 @@ fn is_sound(program: &Path, reader: &str, seconds: u64) -> Result<bool> {
 }
 
 /// Returns the number of inputs and the coverage from the output of libFuzzer.
-fn figures(text: &str) -> (u64, u64) {
+fn statistics(text: &str) -> (u64, u64) {
     let after = |word: &str| {
         let (_, rest) = text.rsplit_once(word)?;
         rest.split_whitespace().next()?.parse().ok()
@@ -141,6 +141,6 @@ mod tests {
     fn reads_the_figures_of_libfuzzer() {
         let text = "#2 INITED cov: 5 ft: 6\n#9 DONE   cov: 812 ft: 1203 corp: 9/1Kb\n\
                     stat::number_of_executed_units: 90210\nstat::average_exec_per_sec:     1500\n";
-        assert_eq!(figures(text), (90_210, 812));
+        assert_eq!(statistics(text), (90_210, 812));
     }
 }

@@ -43,7 +43,7 @@ struct Plan {
 struct Sum {
     seeds: u64,
     /// Sums of the counters that each run prints.
-    figures: BTreeMap<String, u64>,
+    counts: BTreeMap<String, u64>,
     broken: Vec<(u64, String)>,
 }
 
@@ -131,7 +131,7 @@ impl Sum {
         let verdict = text.lines().find_map(|line| line.split_once("simulation: ")).map_or("", |(_, verdict)| verdict);
         for (name, value) in verdict.split(' ').filter_map(|word| word.split_once('=')) {
             if let (false, Ok(value)) = (matches!(name, "seed" | "trace"), value.parse::<u64>()) {
-                *self.figures.entry(name.to_owned()).or_default() += value;
+                *self.counts.entry(name.to_owned()).or_default() += value;
             }
         }
         if !verdict.contains(" kept ") {
@@ -140,12 +140,12 @@ impl Sum {
     }
 
     fn describe(&self) -> String {
-        let figures: Vec<String> = self.figures.iter().map(|(name, value)| format!("{value} {name}")).collect();
+        let counts: Vec<String> = self.counts.iter().map(|(name, value)| format!("{value} {name}")).collect();
         format!(
             "{} simulated schedules, {} of them broke a promise: {}",
             self.seeds,
             self.broken.len(),
-            figures.join(", ")
+            counts.join(", ")
         )
     }
 

@@ -75,7 +75,7 @@ pub fn run(name: &str, body: impl FnOnce(&Log) -> Result<()>) -> Result<(bool, C
         String::new()
     };
     let lines = text.lines().map(|line| line.strip_prefix("# ").unwrap_or(line));
-    for line in lines.filter(|line| line.starts_with("figure: ") || line.starts_with("skipped: ")) {
+    for line in lines.filter(|line| line.starts_with("measured: ") || line.starts_with("skipped: ")) {
         println!("    {line}");
     }
     match result {

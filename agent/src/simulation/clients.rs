@@ -14,7 +14,7 @@ use server::request::{
 };
 use tokio::time::sleep;
 
-use super::judge::{History, Hold, Op, Sight};
+use super::judge::{History, Hold, Op, WatchResponse};
 use super::linear::Call;
 use super::{host, servers, world};
 
@@ -372,7 +372,7 @@ pub async fn watch(watcher: usize) {
                 let value = rows.first().map_or(0, |row| number(&row.value));
                 let modified = rows.first().map_or(0, |row| row.modify_index);
                 index = meta.index;
-                let sight = Sight { asked, at: time(), index, value, modified };
+                let sight = WatchResponse { asked, at: time(), index, value, modified };
                 note(|history| history.sights.entry(watcher).or_default().push(sight));
             }
             Ok(other) => panic!("unexpected answer to a watch: {other:?}"),

@@ -40,7 +40,7 @@ struct Disks {
 
 /// Failure of a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Death {
+pub struct DiskFailure {
     /// Number of the operation that fails, counted from now; 1 is the next one.
     pub operation: u64,
     /// The operation is executed before the disk fails.
@@ -51,7 +51,7 @@ pub struct Death {
 struct Disk {
     unsynced: Vec<Change>,
     operations: u64,
-    dies: Option<Death>,
+    dies: Option<DiskFailure>,
     is_dead: bool,
     is_full: bool,
     had_fault: bool,
@@ -320,10 +320,10 @@ pub fn remove(path: &Path, real: impl Fn() -> c_int) -> Result<c_int> {
 }
 
 /// Schedules the failure of a disk.
-pub fn let_die(disk: usize, death: Death) {
+pub fn let_die(disk: usize, death: DiskFailure) {
     with(|disks| {
         let disk = &mut disks.disks[disk];
-        disk.dies = Some(Death { operation: disk.operations + death.operation, ..death });
+        disk.dies = Some(DiskFailure { operation: disk.operations + death.operation, ..death });
     });
 }
 

@@ -7,7 +7,7 @@ use server::request::{Action, Cluster};
 
 use super::clients::ask;
 use super::servers::{all, give_new_address, kill, start};
-use super::world::{self, CLIENTS, Weather};
+use super::world::{self, CLIENTS, FaultConditions};
 use super::{disk, host};
 
 /// Maximum delay between two faults.
@@ -42,7 +42,7 @@ fn victim() -> usize {
 pub fn change_weather() {
     world::with(|world| {
         let random = &mut world.random;
-        world.weather = Weather {
+        world.weather = FaultConditions {
             latency_us: [200, 1_000, 5_000, 30_000][random.random_range(0..4)],
             late_permille: [0, 0, 5, 40][random.random_range(0..4)],
             broken_permille: [0, 0, 2, 20][random.random_range(0..4)],
@@ -91,7 +91,7 @@ fn one_fault() {
                 restart_later(server, 1500);
             }
         }
-        3 | 4 => disk::let_die(server - 1, disk::Death { operation: between(1, 40), is_after: chance() }),
+        3 | 4 => disk::let_die(server - 1, disk::DiskFailure { operation: between(1, 40), is_after: chance() }),
         5 => divide(),
         6 => {
             let (from, to) = (server, some_server());
@@ -163,7 +163,7 @@ fn block(ways: &[(usize, usize)]) {
 pub fn calm() {
     world::with(|world| {
         world.heal();
-        world.weather = Weather { latency_us: 500, disk_us: 500, ..Weather::default() };
+        world.weather = FaultConditions { latency_us: 500, disk_us: 500, ..FaultConditions::default() };
         world.note("calm");
     });
     for server in all() {

@@ -40,7 +40,7 @@ pub struct Hold {
 
 /// A response to a watch.
 #[derive(Clone, Debug)]
-pub struct Sight {
+pub struct WatchResponse {
     /// Time of the request.
     pub asked: Duration,
     /// Time of the response.
@@ -63,7 +63,7 @@ pub struct History {
     /// Numbers written to the watched key, with the time of the acknowledgment.
     pub counted: Vec<(u32, Duration)>,
     /// Responses of each watcher.
-    pub sights: BTreeMap<usize, Vec<Sight>>,
+    pub sights: BTreeMap<usize, Vec<WatchResponse>>,
     /// All pairs were read at the end.
     pub is_complete: bool,
 }
@@ -174,7 +174,7 @@ impl History {
     }
 
     /// Checks that values and indexes never decrease and that no change is missed.
-    fn judge_watch(&self, sights: &[Sight], calm: Duration) -> Option<String> {
+    fn judge_watch(&self, sights: &[WatchResponse], calm: Duration) -> Option<String> {
         for pair in sights.windows(2) {
             let [before, after] = pair else { continue };
             if after.value < before.value || after.index < before.index {

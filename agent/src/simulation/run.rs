@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Once;
 use std::time::Duration;
 
-use fault_injection::Flaw;
+use fault_injection::InjectedBug;
 use rand::Rng as _;
 
 use super::{clients, disk, faults, host, servers, world};
@@ -20,11 +20,11 @@ const LAST_WORK: Duration = Duration::from_secs(15);
 const CONVERGENCE: Duration = Duration::from_secs(30);
 
 /// Bugs that the simulation must detect when they are injected, by name.
-const FLAWS: [(&str, Flaw); 4] = [
-    ("no-sync", Flaw::NoSync),
-    ("stale-read", Flaw::StaleRead),
-    ("no-lock-delay", Flaw::NoLockDelay),
-    ("lost-wake-up", Flaw::LostWakeUp),
+const FLAWS: [(&str, InjectedBug); 4] = [
+    ("no-sync", InjectedBug::NoSync),
+    ("stale-read", InjectedBug::StaleRead),
+    ("no-lock-delay", InjectedBug::NoLockDelay),
+    ("lost-wake-up", InjectedBug::LostWakeUp),
 ];
 
 thread_local! {
@@ -65,7 +65,7 @@ pub fn on_simulated_thread<T: Send + 'static>(seed: u64, run: impl FnOnce(&Path)
     thread.expect("a thread").join().expect("the simulation itself does not panic")
 }
 
-fn simulate(seed: u64, flaw: Option<Flaw>) -> Verdict {
+fn simulate(seed: u64, flaw: Option<InjectedBug>) -> Verdict {
     on_simulated_thread(seed, move |root| {
         fault_injection::set_flaw(flaw);
         run(seed, root)
@@ -77,7 +77,7 @@ fn run(seed: u64, root: &Path) -> Verdict {
     let expect = [3, 3, 3, 5, 5][random.random_range(0..5)];
     let count = expect + random.random_range(0..=2);
     world::create(seed, count + 1);
-    disk::format(root, count, fault_injection::has(Flaw::NoSync));
+    disk::format(root, count, fault_injection::has(InjectedBug::NoSync));
     let plan = servers::Plan {
         root: root.to_owned(),
         expect,

@@ -168,7 +168,7 @@ pub fn give_new_address(server: usize) {
 }
 
 /// Kills the servers whose disk failed during an operation, which simulates a crash at this point.
-pub fn bury_the_dead() {
+pub fn kill_after_disk_failure() {
     if !disk::take_death() {
         return;
     }

@@ -40,7 +40,7 @@ type Answer = Result<Bytes, CallError>;
 
 /// Conditions of the network and the disks.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Weather {
+pub struct FaultConditions {
     /// Usual maximum latency of a message, in microseconds.
     pub latency_us: u64,
     /// Number of messages per thousand that are much later, because packets are retransmitted.
@@ -74,7 +74,7 @@ struct Event {
 
 /// Route of a message: machines, connection and request.
 #[derive(Clone, Copy)]
-struct Way {
+struct MessageRoute {
     from: usize,
     to: usize,
     lane: u8,
@@ -98,7 +98,7 @@ pub struct World {
     /// Random numbers for messages, disks and machines.
     pub random: StdRng,
     /// Current conditions of the network and the disks.
-    pub weather: Weather,
+    pub weather: FaultConditions,
     blocked: HashSet<(usize, usize)>,
     waiting: HashMap<u64, Waiting>,
     running: HashMap<u64, AbortHandle>,
@@ -125,7 +125,7 @@ pub fn create(seed: u64, machines: usize) {
         machines: Vec::new(),
         current: None,
         random: StdRng::seed_from_u64(seed),
-        weather: Weather::default(),
+        weather: FaultConditions::default(),
         blocked: HashSet::new(),
         waiting: HashMap::new(),
         running: HashMap::new(),
@@ -238,7 +238,7 @@ impl World {
 
     /// Sends a message from one machine to another. `act` runs there, unless the message is lost; then the connection
     /// fails after a while.
-    fn send(&mut self, way: Way, act: Act) {
+    fn send(&mut self, way: MessageRoute, act: Act) {
         self.messages += 1;
         if way.from != CLIENTS && disk::is_dead(way.from - 1) {
             return;
@@ -262,7 +262,7 @@ impl World {
         self.push_at(at, Some(way.to), act);
     }
 
-    fn arrive_late(&mut self, way: Way, life: u64, act: Act) {
+    fn arrive_late(&mut self, way: MessageRoute, life: u64, act: Act) {
         if self.is_open(way.from, way.to) && self.machines[way.to].life == life {
             self.push_at(host::now(), Some(way.to), act);
         } else {
@@ -310,13 +310,13 @@ impl World {
                 return call;
             }
         }
-        let way = Way { from, to, lane: target.lane as u8, is_ordered: target.lane.is_of_raft(), call };
+        let way = MessageRoute { from, to, lane: target.lane as u8, is_ordered: target.lane.is_of_raft(), call };
         self.send(way, Box::new(move || serve(way, target, method, payload)));
         call
     }
 
-    fn reply(&mut self, way: Way, bytes: Bytes) {
-        let back = Way { from: way.to, to: way.from, ..way };
+    fn reply(&mut self, way: MessageRoute, bytes: Bytes) {
+        let back = MessageRoute { from: way.to, to: way.from, ..way };
         self.send(back, Box::new(move || finish(way.call, Ok(bytes))));
     }
 
@@ -329,7 +329,7 @@ impl World {
                     task.abort();
                 }
             };
-            self.send(Way { from, to, lane: u8::MAX, is_ordered: false, call }, Box::new(stop));
+            self.send(MessageRoute { from, to, lane: u8::MAX, is_ordered: false, call }, Box::new(stop));
         }
     }
 }
@@ -341,7 +341,7 @@ fn finish(call: u64, answer: Answer) {
 }
 
 /// Starts a request at the receiving machine.
-fn serve(way: Way, target: Target, method: u8, payload: Bytes) {
+fn serve(way: MessageRoute, target: Target, method: u8, payload: Bytes) {
     let Some(service) = with(|world| world.service(way.to)) else { return };
     let mut answer = service.handle(target.lane, method, payload);
     if way.is_ordered {
@@ -527,7 +527,7 @@ pub fn run_until(end: u64) {
             Next::Rest(until) if until > end => return host::set_now(end),
             Next::Rest(until) => host::set_now(until),
         }
-        super::servers::bury_the_dead();
+        super::servers::kill_after_disk_failure();
     }
 }
 

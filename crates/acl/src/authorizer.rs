@@ -22,12 +22,12 @@ pub struct Decision {
 
 /// Access level and the policy that grants it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Grant {
+struct GrantedAccess {
     access: Access,
     policy: usize,
 }
 
-impl Grant {
+impl GrantedAccess {
     fn stronger(self, other: Self) -> Self {
         if self.access.stronger(other.access) == self.access { self } else { other }
     }
@@ -36,14 +36,14 @@ impl Grant {
 /// Named rules of one resource.
 #[derive(Clone, Debug, std::default::Default)]
 struct Names {
-    exact: HashMap<Box<[u8]>, Grant>,
-    prefixes: HashMap<Box<[u8]>, Grant>,
+    exact: HashMap<Box<[u8]>, GrantedAccess>,
+    prefixes: HashMap<Box<[u8]>, GrantedAccess>,
     /// Prefix lengths in descending order.
     lengths: Vec<usize>,
 }
 
 impl Names {
-    fn add(&mut self, is_prefix: bool, name: &[u8], grant: Grant) {
+    fn add(&mut self, is_prefix: bool, name: &[u8], grant: GrantedAccess) {
         let names = if is_prefix { &mut self.prefixes } else { &mut self.exact };
         names.entry(name.into()).and_modify(|old| *old = old.stronger(grant)).or_insert(grant);
         if is_prefix && let Err(at) = self.lengths.binary_search_by(|length| name.len().cmp(length)) {
@@ -52,19 +52,19 @@ impl Names {
     }
 
     /// Returns the rule that applies to a name: whether it is a prefix rule, its name, and the granted access.
-    fn find<'a>(&self, name: &'a [u8]) -> Option<(bool, &'a [u8], Grant)> {
+    fn find<'a>(&self, name: &'a [u8]) -> Option<(bool, &'a [u8], GrantedAccess)> {
         if let Some(grant) = self.exact.get(name) {
             return Some((false, name, *grant));
         }
         self.find_prefix(name)
     }
 
-    fn find_prefix<'a>(&self, name: &'a [u8]) -> Option<(bool, &'a [u8], Grant)> {
+    fn find_prefix<'a>(&self, name: &'a [u8]) -> Option<(bool, &'a [u8], GrantedAccess)> {
         let prefixes = self.lengths.iter().filter_map(|length| name.get(..*length));
         prefixes.into_iter().find_map(|prefix| self.prefixes.get(prefix).map(|grant| (true, prefix, *grant)))
     }
 
-    fn all(&self) -> impl Iterator<Item = (&[u8], Grant)> {
+    fn all(&self) -> impl Iterator<Item = (&[u8], GrantedAccess)> {
         self.exact.iter().chain(&self.prefixes).map(|(name, grant)| (&**name, *grant))
     }
 }
@@ -73,7 +73,7 @@ impl Names {
 #[derive(Clone, Debug)]
 pub struct Authorizer {
     default: Default,
-    whole: HashMap<Resource, Grant>,
+    whole: HashMap<Resource, GrantedAccess>,
     named: HashMap<Resource, Names>,
 }
 
@@ -93,15 +93,15 @@ impl Authorizer {
                 (Resource::Peering, rules.peering),
             ] {
                 let Some(access) = access else { continue };
-                let grant = Grant { access, policy };
+                let grant = GrantedAccess { access, policy };
                 authorizer.whole.entry(resource).and_modify(|old| *old = old.stronger(grant)).or_insert(grant);
             }
             for rule in &rules.named {
                 let name = rule.name.as_bytes();
-                let grant = Grant { access: rule.access, policy };
+                let grant = GrantedAccess { access: rule.access, policy };
                 authorizer.named.entry(rule.resource).or_default().add(rule.is_prefix, name, grant);
                 if let Some(access) = rule.intentions {
-                    intentions.add(rule.is_prefix, name, Grant { access, policy });
+                    intentions.add(rule.is_prefix, name, GrantedAccess { access, policy });
                 }
             }
         }
@@ -118,7 +118,7 @@ impl Authorizer {
                 let written = if is_prefix { &intentions.prefixes } else { &intentions.exact };
                 if !written.contains_key(name) {
                     let access = if grant.access == Access::Deny { Access::Deny } else { Access::Read };
-                    intentions.add(is_prefix, name, Grant { access, ..*grant });
+                    intentions.add(is_prefix, name, GrantedAccess { access, ..*grant });
                 }
             }
         }
@@ -148,7 +148,7 @@ impl Authorizer {
     }
 
     /// Returns the rule that applies to an unnamed resource: the resource it was written for and the granted access.
-    fn whole(&self, resource: Resource) -> Option<(Resource, Grant)> {
+    fn whole(&self, resource: Resource) -> Option<(Resource, GrantedAccess)> {
         let rule = |resource: Resource| self.whole.get(&resource).map(|grant| (resource, *grant));
         let is_of_operator = matches!(resource, Resource::Mesh | Resource::Peering);
         rule(resource).or_else(|| is_of_operator.then(|| rule(Resource::Operator)).flatten())

@@ -70,7 +70,7 @@ pub struct Server {
 
 /// Metadata for a new snapshot archive, besides the state.
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct SnapshotInfo {
     /// Term of the leader.
     pub term: u64,
     /// Servers in the Raft configuration.

@@ -11,7 +11,7 @@ use model::hex;
 use ring::digest::{Context, SHA256};
 
 use super::tar::{BLOCK, Entry};
-use super::{Facts, META, Meta, STATE, SUMS, Servers};
+use super::{META, Meta, STATE, SUMS, Servers, SnapshotInfo};
 
 /// Takes half to three quarters of the time of the default level 6, for 1-2% larger archives.
 const LEVEL: Compression = Compression::new(2);
@@ -20,7 +20,7 @@ const LEVEL: Compression = Compression::new(2);
 ///
 /// # Errors
 /// If writing to the output fails.
-pub fn write(output: impl Write, facts: &Facts, state: &state::Snapshot) -> io::Result<Meta> {
+pub fn write(output: impl Write, facts: &SnapshotInfo, state: &state::Snapshot) -> io::Result<Meta> {
     let mut sum = BufWriter::with_capacity(64 * 1024, Sum(Context::new(&SHA256)));
     let size = state.write_to(&mut sum)?;
     let sum = hex(sum.into_inner().map_err(io::IntoInnerError::into_error)?.0.finish());
@@ -44,7 +44,7 @@ pub fn write(output: impl Write, facts: &Facts, state: &state::Snapshot) -> io::
     Ok(meta)
 }
 
-fn meta(facts: &Facts, index: u64, size: u64) -> io::Result<Meta> {
+fn meta(facts: &SnapshotInfo, index: u64, size: u64) -> io::Result<Meta> {
     let addresses: Vec<&str> = facts.servers.iter().map(|server| server.address.as_str()).collect();
     let peers = rmp_serde::to_vec_named(&addresses).map_err(io::Error::other)?;
     Ok(Meta {

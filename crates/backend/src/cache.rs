@@ -52,7 +52,7 @@ pub struct Key {
 
 /// Cached result.
 #[derive(Clone)]
-pub struct Held {
+pub struct CachedResult {
     /// Metadata of the result.
     pub meta: ReadMeta,
     /// Body of the result.
@@ -62,7 +62,7 @@ pub struct Held {
     _spent: Arc<SizeGuard>,
 }
 
-impl Held {
+impl CachedResult {
     /// Returns the time since the result was last up to date; 0 while the background query succeeds.
     #[must_use]
     pub fn age(&self) -> Duration {
@@ -105,10 +105,10 @@ impl Drop for SizeGuard {
     }
 }
 
-type Seen = Option<Result<Held, RequestError>>;
+type LatestResult = Option<Result<CachedResult, RequestError>>;
 
 struct Entry {
-    seen: watch::Receiver<Seen>,
+    seen: watch::Receiver<LatestResult>,
     /// Time of the last request, in seconds since the cache was created.
     used: Arc<AtomicU64>,
     task: AbortOnDropHandle<()>,
@@ -147,7 +147,7 @@ impl AnswerCache {
         key: &Key,
         min_index: u64,
         deadline: Instant,
-    ) -> Result<Option<(Held, bool)>, RequestError> {
+    ) -> Result<Option<(CachedResult, bool)>, RequestError> {
         let Some(mut seen) = self.follow(backend, key) else { return Ok(None) };
         let mut is_first = true;
         loop {
@@ -183,7 +183,7 @@ impl AnswerCache {
     }
 
     /// Returns a receiver for the result of a query, and starts the background query if necessary.
-    fn follow(&self, backend: &Backend, key: &Key) -> Option<watch::Receiver<Seen>> {
+    fn follow(&self, backend: &Backend, key: &Key) -> Option<watch::Receiver<LatestResult>> {
         let now = self.began.elapsed().as_secs();
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(entry) = entries.get(key).filter(|entry| !entry.task.is_finished()) {
@@ -224,7 +224,7 @@ impl AnswerCache {
 struct Follower {
     backend: Backend,
     key: Key,
-    sender: watch::Sender<Seen>,
+    sender: watch::Sender<LatestResult>,
     used: Arc<AtomicU64>,
     bytes: Arc<AtomicUsize>,
     began: Instant,
@@ -245,7 +245,7 @@ impl Follower {
                     // A lower index means that the state was replaced, for example by a restore. Start over without an
                     // index.
                     index = if meta.index < index { 0 } else { meta.index };
-                    if !self.keep(meta, body) {
+                    if !self.publish(meta, body) {
                         return;
                     }
                 }
@@ -287,11 +287,11 @@ impl Follower {
     }
 
     /// Publishes a result and returns whether it fits into the cache.
-    fn keep(&self, meta: ReadMeta, body: CachedBody) -> bool {
+    fn publish(&self, meta: ReadMeta, body: CachedBody) -> bool {
         let bytes = body.bytes();
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let spent = Arc::new(SizeGuard { bytes, total: Arc::clone(&self.bytes) });
-        self.sender.send_replace(Some(Ok(Held { meta, body, lost: None, _spent: spent })));
+        self.sender.send_replace(Some(Ok(CachedResult { meta, body, lost: None, _spent: spent })));
         before + bytes <= BYTES_MAX
     }
 
@@ -349,9 +349,9 @@ mod tests {
     use server::acl::Caller;
 
     /// Server that never responds.
-    struct Silent;
+    struct SilentServer;
 
-    impl RequestHandler for Silent {
+    impl RequestHandler for SilentServer {
         fn answer_at_once(&self, _: &Request) -> Option<Result<Response, RequestError>> {
             None
         }
@@ -380,7 +380,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_flood_of_names_neither_grows_the_cache_nor_pushes_out_what_is_used() {
-        let backend = Backend::new(Arc::new(Silent));
+        let backend = Backend::new(Arc::new(SilentServer));
         let mut cache = AnswerCache::default();
         let is_kept = |cache: &AnswerCache, name: &str| {
             cache.entries.lock().expect("no thread panicked").contains_key(&key(name))

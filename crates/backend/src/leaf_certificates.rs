@@ -38,12 +38,12 @@ pub struct Leaf {
     pub index: u64,
 }
 
-type Seen = Option<Result<Leaf, RequestError>>;
+type LatestLeaf = Option<Result<Leaf, RequestError>>;
 /// Service, host names and token.
 type Key = (String, Vec<String>, Token);
 
 struct Entry {
-    seen: watch::Receiver<Seen>,
+    seen: watch::Receiver<LatestLeaf>,
     /// Time of the last request, in seconds since the cache was created.
     used: Arc<AtomicU64>,
     task: AbortOnDropHandle<()>,
@@ -117,7 +117,7 @@ impl LeafCertCache {
         backend: &Backend,
         (service, host_names): (&str, &[String]),
         token: &Token,
-    ) -> Result<watch::Receiver<Seen>, RequestError> {
+    ) -> Result<watch::Receiver<LatestLeaf>, RequestError> {
         let now = self.began.elapsed().as_secs();
         let key = (service.to_owned(), host_names.to_vec(), token.clone());
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
@@ -150,7 +150,7 @@ impl LeafCertCache {
 }
 
 /// Current certificate with its expiration and renewal times.
-struct Held {
+struct CurrentLeaf {
     roots: Roots,
     index: u64,
     renew_at: SystemTime,
@@ -164,7 +164,7 @@ struct Renewer {
     service: String,
     host_names: Vec<String>,
     token: Token,
-    sender: watch::Sender<Seen>,
+    sender: watch::Sender<LatestLeaf>,
     used: Arc<AtomicU64>,
     began: Instant,
 }
@@ -182,7 +182,7 @@ impl Renewer {
                 Err(error) => {
                     let service = &self.service;
                     tracing::warn!(target: "agent::leaf", %error, service, "failed to renew a certificate, will retry");
-                    if held.as_ref().is_some_and(|held: &Held| held.ends <= SystemTime::now()) {
+                    if held.as_ref().is_some_and(|held: &CurrentLeaf| held.ends <= SystemTime::now()) {
                         self.sender.send_replace(Some(Err(error)));
                     }
                     // Fetch the CA roots again instead of waiting for a change.
@@ -197,7 +197,7 @@ impl Renewer {
 
     /// Waits until the CA roots change or the certificate is due for renewal, and renews it if necessary. Returns the
     /// index of the roots.
-    async fn step(&self, held: &mut Option<Held>, roots_index: u64) -> Result<u64, RequestError> {
+    async fn step(&self, held: &mut Option<CurrentLeaf>, roots_index: u64) -> Result<u64, RequestError> {
         let due = match &*held {
             Some(held) if roots_index > 0 => held.renew_at.duration_since(SystemTime::now()).unwrap_or_default(),
             // The servers return the roots immediately.
@@ -217,19 +217,19 @@ impl Renewer {
     }
 
     /// Requests a new certificate if there is none, if it is due for renewal, or if the CA root has changed.
-    async fn renew(&self, held: &mut Option<Held>, roots: Option<Roots>) -> Result<(), RequestError> {
+    async fn renew(&self, held: &mut Option<CurrentLeaf>, roots: Option<Roots>) -> Result<(), RequestError> {
         let roots = match (roots, &*held) {
             (Some(roots), _) => roots,
             (None, Some(held)) => held.roots.clone(),
             (None, None) => return Err(failed("timed out waiting for the CA roots from the servers; try again")),
         };
-        let is_good = |held: &Held| held.roots == roots && SystemTime::now() < held.renew_at;
+        let is_good = |held: &CurrentLeaf| held.roots == roots && SystemTime::now() < held.renew_at;
         if held.as_ref().is_some_and(is_good) {
             return Ok(());
         }
         let (leaf, ends, renew_at) = self.issue(&roots, held.as_ref().map_or(0, |held| held.index)).await?;
         cache::fetched("connect_ca_leaf");
-        *held = Some(Held { roots, index: leaf.index, renew_at, ends });
+        *held = Some(CurrentLeaf { roots, index: leaf.index, renew_at, ends });
         self.sender.send_replace(Some(Ok(leaf)));
         Ok(())
     }

@@ -40,7 +40,7 @@ pub enum Piece {
 
 /// Server in another datacenter to which chunks are forwarded or from which they are fetched.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Elsewhere {
+pub struct RemoteTarget {
     /// Datacenter of the server.
     pub datacenter: String,
     /// ID of the server.
@@ -57,7 +57,7 @@ pub struct Pull {
     pub token: Token,
     /// Destination of the request, if it is not the server that receives it.
     #[serde(default)]
-    pub elsewhere: Option<Elsewhere>,
+    pub elsewhere: Option<RemoteTarget>,
 }
 
 /// Request that sends a chunk.
@@ -69,7 +69,7 @@ pub struct Push {
     pub token: Token,
     /// Destination of the request, as in [`Pull`].
     #[serde(default)]
-    pub elsewhere: Option<Elsewhere>,
+    pub elsewhere: Option<RemoteTarget>,
     /// Chunk to send.
     pub piece: Piece,
 }
@@ -77,13 +77,13 @@ pub struct Push {
 type Finish = JoinHandle<Result<(), RequestError>>;
 
 #[derive(Clone)]
-enum Way {
+enum TransferKind {
     Out(Arc<tokio::sync::Mutex<mpsc::Receiver<Piece>>>),
     In(mpsc::Sender<Piece>, Arc<tokio::sync::Mutex<Option<Finish>>>),
 }
 
 struct Open {
-    way: Way,
+    way: TransferKind,
     used: Instant,
 }
 
@@ -105,7 +105,7 @@ impl Transfers {
         act(&mut self.open.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn open(&self, way: Way) -> Result<u64, RequestError> {
+    fn open(&self, way: TransferKind) -> Result<u64, RequestError> {
         let number = rand::random();
         let is_open = self.with(|open| {
             let has_room = open.len() < TRANSFERS_MAX;
@@ -138,7 +138,7 @@ impl Transfers {
     /// Returns an error if there are too many transfers.
     pub fn send(&self, make: impl FnOnce(PieceWriter) -> io::Result<()> + Send + 'static) -> Result<u64, RequestError> {
         let (sender, pieces) = mpsc::channel(PIECES_WAITING);
-        let number = self.open(Way::Out(Arc::new(tokio::sync::Mutex::new(pieces))))?;
+        let number = self.open(TransferKind::Out(Arc::new(tokio::sync::Mutex::new(pieces))))?;
         tokio::task::spawn_blocking(move || {
             // Without the end marker, the receiver knows that the transfer is incomplete.
             if make(PieceWriter { pieces: sender.clone(), buffer: Vec::new() }).is_ok() {
@@ -158,10 +158,10 @@ impl Transfers {
     {
         let (sender, pieces) = mpsc::channel(PIECES_WAITING);
         let done = tokio::spawn(take(PieceReader { pieces, current: Bytes::new(), is_whole: false }));
-        self.open(Way::In(sender, Arc::new(tokio::sync::Mutex::new(Some(done)))))
+        self.open(TransferKind::In(sender, Arc::new(tokio::sync::Mutex::new(Some(done)))))
     }
 
-    fn way(&self, number: u64) -> Result<Way, RequestError> {
+    fn way(&self, number: u64) -> Result<TransferKind, RequestError> {
         let way = self.with(|open| {
             let open = open.get_mut(&number)?;
             open.used = Instant::now();
@@ -175,7 +175,7 @@ impl Transfers {
     /// # Errors
     /// Returns an error if the transfer does not exist or was interrupted.
     pub async fn pull(&self, number: u64) -> Result<Piece, RequestError> {
-        let Way::Out(pieces) = self.way(number)? else {
+        let TransferKind::Out(pieces) = self.way(number)? else {
             return Err(failed("the transfer is a restore and cannot be read"));
         };
         let piece = pieces.lock().await.recv().await;
@@ -191,7 +191,7 @@ impl Transfers {
     /// # Errors
     /// Returns an error if the transfer does not exist or the data could not be processed.
     pub async fn push(&self, Push { transfer, piece, .. }: Push) -> Result<(), RequestError> {
-        let Way::In(pieces, done) = self.way(transfer)? else {
+        let TransferKind::In(pieces, done) = self.way(transfer)? else {
             return Err(failed("the transfer is a snapshot download and accepts no data"));
         };
         let is_end = piece == Piece::End;

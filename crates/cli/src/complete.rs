@@ -52,7 +52,7 @@ fn names_below(all: &[Command], parent: &str) -> Vec<String> {
 }
 
 /// One shell's file and what is to stand in it.
-struct Place {
+struct ShellProfile {
     file: PathBuf,
     text: String,
     /// The file only contains our completions.
@@ -60,17 +60,17 @@ struct Place {
 }
 
 /// The files of the shells that this user has.
-fn places(home: &Path, program: &str) -> Vec<Place> {
+fn places(home: &Path, program: &str) -> Vec<ShellProfile> {
     let mut places = Vec::new();
     if let Some(file) = BASH_FILES.iter().map(|name| home.join(name)).find(|file| file.is_file()) {
-        places.push(Place { file, text: format!("complete -o default -C {program} consul\n"), is_whole: false });
+        places.push(ShellProfile { file, text: format!("complete -o default -C {program} consul\n"), is_whole: false });
     }
     let zsh = home.join(".zshrc");
     if zsh.is_file() {
         let text = format!(
             "autoload -U +X bashcompinit && bashcompinit\ncomplete -o nospace -o default -C {program} consul\n"
         );
-        places.push(Place { file: zsh, text, is_whole: false });
+        places.push(ShellProfile { file: zsh, text, is_whole: false });
     }
     let fish = home.join(".config/fish");
     if fish.is_dir() {
@@ -78,7 +78,7 @@ fn places(home: &Path, program: &str) -> Vec<Place> {
             "complete --command consul --arguments '(env COMP_LINE=(commandline --cut-at-cursor --current-process | \
              string collect) {program})'\n"
         );
-        places.push(Place { file: fish.join("completions/consul.fish"), text, is_whole: true });
+        places.push(ShellProfile { file: fish.join("completions/consul.fish"), text, is_whole: true });
     }
     places
 }
@@ -89,7 +89,7 @@ pub fn set_up(home: &Path, program: &str, install: bool) -> Outcome {
     if places.is_empty() {
         return Err(failure(&["Did not find any shells to install".to_owned()]));
     }
-    let change = |place: &Place| if install { add(place) } else { remove(place) };
+    let change = |place: &ShellProfile| if install { add(place) } else { remove(place) };
     let errors: Vec<String> = places.iter().filter_map(|place| change(place).err()).collect();
     if errors.is_empty() { Ok(Report::silent()) } else { Err(failure(&errors)) }
 }
@@ -100,7 +100,7 @@ fn failure(errors: &[String]) -> Failure {
     Failure::new(format!("Error executing CLI: {count} occurred:\n{list}\n"))
 }
 
-fn add(place: &Place) -> Result<(), String> {
+fn add(place: &ShellProfile) -> Result<(), String> {
     let file = place.file.display();
     let old = std::fs::read_to_string(&place.file).unwrap_or_default();
     if is_there(&old, place) {
@@ -114,7 +114,7 @@ fn add(place: &Place) -> Result<(), String> {
     std::fs::write(&place.file, new).map_err(|error| format!("cannot write {file}: {error}"))
 }
 
-fn remove(place: &Place) -> Result<(), String> {
+fn remove(place: &ShellProfile) -> Result<(), String> {
     let file = place.file.display();
     let old = std::fs::read_to_string(&place.file).unwrap_or_default();
     if !is_there(&old, place) {
@@ -128,7 +128,7 @@ fn remove(place: &Place) -> Result<(), String> {
     std::fs::write(&place.file, kept).map_err(|error| format!("cannot write {file}: {error}"))
 }
 
-fn is_there(text: &str, place: &Place) -> bool {
+fn is_there(text: &str, place: &ShellProfile) -> bool {
     let last = place.text.lines().last().unwrap_or_default();
     text.lines().any(|line| line == last)
 }

@@ -67,7 +67,7 @@ struct Job {
 }
 
 /// Why waiting ended.
-enum Ended {
+enum WaitOutcome {
     Child(std::io::Result<ExitStatus>),
     Lost,
     Stop,
@@ -114,7 +114,7 @@ impl Job {
         })
     }
 
-    fn tell(&self, text: &str) {
+    fn print_verbose(&self, text: &str) {
         if self.is_verbose {
             println!("{text}");
         }
@@ -126,10 +126,10 @@ impl Job {
         client.agent_self().await.map_err(|error| Failure::new(format!("Error querying Consul agent: {error}")))?;
         let (prefix, limit) = (&self.options.prefix, self.options.limit);
         match limit {
-            1 => self.tell(&format!("Setting up lock at path: {prefix}/.lock")),
-            _ => self.tell(&format!("Setting up semaphore (limit {limit}) at prefix: {prefix}")),
+            1 => self.print_verbose(&format!("Setting up lock at path: {prefix}/.lock")),
+            _ => self.print_verbose(&format!("Setting up semaphore (limit {limit}) at prefix: {prefix}")),
         }
-        self.tell("Attempting lock acquisition");
+        self.print_verbose("Attempting lock acquisition");
         let failed = |error: &dyn std::fmt::Display| Failure::new(format!("Lock acquisition failed: {error}"));
         let contender = client.contend(self.options.clone()).await.map_err(|error| failed(&error))?;
         let acquired = tokio::select! {
@@ -147,8 +147,8 @@ impl Job {
         }
         if outcome.is_ok() {
             match contender.clean_up().await {
-                Ok(()) => self.tell("Cleanup succeeded"),
-                Err(LockError::InUse) => self.tell("Cleanup aborted, lock in use"),
+                Ok(()) => self.print_verbose("Cleanup succeeded"),
+                Err(LockError::InUse) => self.print_verbose("Cleanup aborted, lock in use"),
                 Err(error) => return Err(Failure::new(format!("Lock cleanup failed: {error}"))),
             }
         }
@@ -157,7 +157,7 @@ impl Job {
 
     /// Runs the child while the lock is held.
     async fn hold(&self, contender: &Contender, signals: &mut Signals) -> Outcome {
-        self.tell("Starting handler");
+        self.print_verbose("Starting handler");
         let mut child = match self.program().spawn() {
             Ok(child) => child,
             Err(error) => {
@@ -168,22 +168,22 @@ impl Job {
         };
         let pid = child.id();
         let ended = tokio::select! {
-            status = child.wait() => Ended::Child(status),
-            () = contender.lost() => Ended::Lost,
-            () = signals.forward_until_stop(pid) => Ended::Stop,
+            status = child.wait() => WaitOutcome::Child(status),
+            () = contender.lost() => WaitOutcome::Lost,
+            () = signals.forward_until_stop(pid) => WaitOutcome::Stop,
         };
         let status = match ended {
-            Ended::Child(status) => status,
-            Ended::Lost => {
-                self.tell("Lock lost, killing child");
+            WaitOutcome::Child(status) => status,
+            WaitOutcome::Lost => {
+                self.print_verbose("Lock lost, killing child");
                 end(&mut child).await
             }
-            Ended::Stop => {
-                self.tell("Shutdown triggered, killing child");
+            WaitOutcome::Stop => {
+                self.print_verbose("Shutdown triggered, killing child");
                 end(&mut child).await
             }
         };
-        self.tell("Child terminated, releasing lock");
+        self.print_verbose("Child terminated, releasing lock");
         match status {
             Ok(status) if status.success() => Ok(Report::silent()),
             Ok(status) => Ok(self.child_failed(format!("Error running handler: {}\n", describe(status)))),

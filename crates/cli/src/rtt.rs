@@ -52,25 +52,25 @@ async fn own_name(client: &Client, wan: bool) -> Result<String, Failure> {
 }
 
 /// Names and where they are.
-type Known = Vec<(String, Coordinate)>;
+type NamedCoordinates = Vec<(String, Coordinate)>;
 
 /// Nodes of the datacenter.
-async fn within(parsed: &Parsed, client: &Client) -> Result<Known, client::Error> {
+async fn within(parsed: &Parsed, client: &Client) -> Result<NamedCoordinates, client::Error> {
     let rows = client.coordinates(&query_options(parsed)).await?.rows;
     Ok(rows.into_iter().map(|row| (row.node.to_string(), row.coord)).collect())
 }
 
 /// Servers of all datacenters.
-async fn between(client: &Client) -> Result<Known, client::Error> {
+async fn between(client: &Client) -> Result<NamedCoordinates, client::Error> {
     let all = client.datacenter_coordinates().await?;
     let named = |of: model::DatacenterCoordinates| {
         let named = |row: model::NodeCoordinate| (format!("{}.{}", row.node, of.datacenter), row.coord);
-        of.coordinates.into_iter().map(named).collect::<Known>()
+        of.coordinates.into_iter().map(named).collect::<NamedCoordinates>()
     };
     Ok(all.into_iter().flat_map(named).collect())
 }
 
-fn coordinate<'a>(known: &'a Known, node: &str) -> Result<&'a Coordinate, Failure> {
+fn coordinate<'a>(known: &'a NamedCoordinates, node: &str) -> Result<&'a Coordinate, Failure> {
     let found = known.iter().find(|(name, _)| name == node);
     found.map(|(_, coord)| coord).ok_or_else(|| Failure::new(format!("Could not find a coordinate for node {node:?}")))
 }

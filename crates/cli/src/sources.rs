@@ -11,14 +11,14 @@ const FILE_SIZE_MAX: u64 = 16 << 20;
 
 /// Files of one `-config-file` or `-config-dir` and what was passed over.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct ConfigFiles {
     /// Files in lexical order.
     pub sources: Vec<Source>,
     /// Names of files whose format is not known, for a warning.
     pub skipped: Vec<String>,
 }
 
-impl Found {
+impl ConfigFiles {
     /// Adds a file that is not on disk, if `folder` was read and is its folder.
     #[must_use]
     pub fn with_file(mut self, folder: &str, file: Option<&Source>) -> Self {
@@ -32,9 +32,9 @@ impl Found {
 }
 
 /// Reads a file, or the `*.json` and `*.hcl` files of a directory (not of those below it) in lexical order.
-pub fn read(path: &str, format: Option<Format>) -> Result<Found, String> {
+pub fn read(path: &str, format: Option<Format>) -> Result<ConfigFiles, String> {
     let info = fs::metadata(path).map_err(|error| cannot_open(path, &error))?;
-    let mut found = Found::default();
+    let mut found = ConfigFiles::default();
     let mut paths = vec![path.to_owned()];
     if info.is_dir() {
         paths.clear();

@@ -58,7 +58,7 @@ fn run(parsed: &Parsed) -> Outcome {
             failures = 0;
             match &child {
                 None => return printed(&change),
-                Some(child) => tell(child, &change).await?,
+                Some(child) => run_handler(child, &change).await?,
             }
         }
     })
@@ -115,7 +115,7 @@ fn printed(change: &Change) -> Outcome {
     Ok(Report { out: bytes, ..Report::default() })
 }
 
-async fn tell(child: &[String], change: &Change) -> Result<(), Failure> {
+async fn run_handler(child: &[String], change: &Change) -> Result<(), Failure> {
     let failed = |cause: String| Failure::new(format!("Error executing handler: {cause}"));
     let mut command = handler::command(child, change.index);
     command.stdout(Stdio::inherit()).stderr(Stdio::inherit());

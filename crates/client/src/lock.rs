@@ -133,7 +133,7 @@ impl Contender {
         self.options.limit > 1
     }
 
-    fn look(&self, index: u64, consistent: bool) -> QueryOptions {
+    fn read_options(&self, index: u64, consistent: bool) -> QueryOptions {
         let datacenter = self.options.datacenter.clone();
         QueryOptions { index, wait: Some(WAIT), consistent, datacenter, ..QueryOptions::default() }
     }
@@ -179,7 +179,7 @@ impl Contender {
         let key = self.lock_key();
         let mut index = 0;
         loop {
-            let seen = self.client.kv_get(&key, &self.look(index, false)).await?;
+            let seen = self.client.kv_get(&key, &self.read_options(index, false)).await?;
             if let Some(entry) = &seen.rows {
                 check_lock(entry)?;
                 if entry.session == self.session {
@@ -195,7 +195,7 @@ impl Contender {
             if self.client.kv_put(&key, "", &self.put_options(condition)).await? {
                 return Ok(());
             }
-            let now = self.client.kv_get(&key, &self.look(0, false)).await?;
+            let now = self.client.kv_get(&key, &self.read_options(0, false)).await?;
             if now.rows.is_none_or(|entry| entry.session.is_empty()) {
                 sleep(DELAY_RETRY).await;
             }
@@ -230,7 +230,7 @@ impl Contender {
     /// index for the next blocking query.
     async fn contenders(&self, index: u64, consistent: bool) -> Result<(Holders, u64, u64), LockError> {
         let prefix = Key::from(format!("{}/", self.options.prefix).as_str());
-        let seen = self.client.kv_list(&prefix, &self.look(index, consistent)).await?;
+        let seen = self.client.kv_list(&prefix, &self.read_options(index, consistent)).await?;
         let lock_key = self.lock_key();
         let lock = seen.rows.iter().find(|entry| entry.key == lock_key);
         let (mut holders, modified) = match lock {
@@ -269,7 +269,7 @@ impl Contender {
             let (holders, _, seen) = self.contenders(index, true).await?;
             return Ok((holders.holders.contains_key(self.session.as_str()), seen));
         }
-        let seen = self.client.kv_get(&self.lock_key(), &self.look(index, true)).await?;
+        let seen = self.client.kv_get(&self.lock_key(), &self.read_options(index, true)).await?;
         Ok((seen.rows.is_some_and(|entry| entry.session == self.session), seen.index))
     }
 
@@ -308,7 +308,7 @@ impl Contender {
             }
             modified
         } else {
-            let seen = self.client.kv_get(&self.lock_key(), &self.look(0, false)).await?;
+            let seen = self.client.kv_get(&self.lock_key(), &self.read_options(0, false)).await?;
             let Some(entry) = seen.rows else { return Ok(()) };
             check_lock(&entry)?;
             if !entry.session.is_empty() {

@@ -115,14 +115,14 @@ impl Reply {
 }
 
 /// Connection to the agent.
-enum Way {
+enum Connector {
     Plain,
     /// TLS settings, and the expected server name if it differs from the hostname.
     Tls(Arc<ClientConfig>, String),
     Unix(PathBuf),
 }
 
-impl Way {
+impl Connector {
     fn scheme(&self) -> &'static str {
         match self {
             Self::Plain => "http",
@@ -148,14 +148,14 @@ struct Shared {
     authority: String,
     /// Path prefix of the API, without a trailing slash.
     prefix: String,
-    way: Way,
+    way: Connector,
     idle: Mutex<Vec<SendRequest<RequestBody>>>,
 }
 
 impl Shared {
     /// Returns the host and port to connect to.
     fn endpoint(&self) -> (&str, u16) {
-        let port_default = if matches!(self.way, Way::Tls(..)) { HTTPS_PORT } else { HTTP_PORT };
+        let port_default = if matches!(self.way, Connector::Tls(..)) { HTTPS_PORT } else { HTTP_PORT };
         let (host, port) = match self.authority.rsplit_once(':') {
             Some((host, port)) if !port.ends_with(']') => (host, port.parse().unwrap_or(port_default)),
             _ => (self.authority.as_str(), port_default),
@@ -181,22 +181,22 @@ impl Client {
     pub fn with_tls(address: &str, tls: &TlsSettings) -> Result<Self, AddressError> {
         let malformed = || AddressError::Malformed(address.to_owned());
         let (authority, way) = match address.split_once("://") {
-            Some(("http", rest)) => (rest, Way::Plain),
+            Some(("http", rest)) => (rest, Connector::Plain),
             Some(("https", rest)) => {
                 let config = tls.client_config(&[]).map_err(|error| AddressError::Tls(error.to_string()))?;
-                (rest, Way::Tls(config, tls.server_name.clone()))
+                (rest, Connector::Tls(config, tls.server_name.clone()))
             }
-            Some(("unix", path)) if path.starts_with('/') => (path, Way::Unix(PathBuf::from(path))),
+            Some(("unix", path)) if path.starts_with('/') => (path, Connector::Unix(PathBuf::from(path))),
             Some(_) => return Err(malformed()),
-            None => (address, Way::Plain),
+            None => (address, Connector::Plain),
         };
         let (authority, prefix) = match way {
-            Way::Unix(_) => (authority, ""),
+            Connector::Unix(_) => (authority, ""),
             _ => authority.split_at(authority.find('/').unwrap_or(authority.len())),
         };
         let prefix = prefix.trim_end_matches('/').to_owned();
         let parsed: Result<http::uri::Authority, _> = authority.parse();
-        let is_path = matches!(way, Way::Unix(_));
+        let is_path = matches!(way, Connector::Unix(_));
         let is_path_valid = prefix.is_empty() || prefix.parse::<http::uri::PathAndQuery>().is_ok();
         if !is_path && (authority.is_empty() || authority.contains('@') || parsed.is_err() || !is_path_valid) {
             return Err(malformed());
@@ -324,7 +324,7 @@ impl Client {
         Some(idle.swap_remove(ready))
     }
 
-    fn keep(&self, connection: SendRequest<RequestBody>) {
+    fn return_to_pool(&self, connection: SendRequest<RequestBody>) {
         let mut idle = self.shared.idle.lock().unwrap_or_else(PoisonError::into_inner);
         if !connection.is_closed() && idle.len() < IDLE_MAX {
             idle.push(connection);
@@ -391,7 +391,8 @@ impl Call<'_> {
         if let Some(token) = self.client.token.as_ref().and_then(SharedToken::current) {
             request.headers_mut().insert("x-consul-token", token);
         }
-        if let (Way::Plain, Some(proxy)) = (&self.client.shared.way, self.proxy().map_err(|error| self.broken(&error))?)
+        if let (Connector::Plain, Some(proxy)) =
+            (&self.client.shared.way, self.proxy().map_err(|error| self.broken(&error))?)
         {
             proxy.address(&mut request);
         }
@@ -400,14 +401,14 @@ impl Call<'_> {
 
     /// Returns the proxy for connections to the agent.
     fn proxy(&self) -> Result<Option<&'static Proxy>, String> {
-        let is_tls = matches!(self.client.shared.way, Way::Tls(..));
+        let is_tls = matches!(self.client.shared.way, Connector::Tls(..));
         let (host, port) = self.client.shared.endpoint();
         self.client.proxies.map_or(Ok(None), |proxies| proxies.find(is_tls, host, port))
     }
 
     fn host(&self) -> &str {
         match self.client.shared.way {
-            Way::Unix(_) => "localhost",
+            Connector::Unix(_) => "localhost",
             _ => &self.client.shared.authority,
         }
     }
@@ -428,7 +429,7 @@ impl Call<'_> {
 
     async fn wire(&self) -> Result<Box<dyn Wire>, String> {
         let shared = &self.client.shared;
-        if let Way::Unix(path) = &shared.way {
+        if let Connector::Unix(path) = &shared.way {
             let connected = UnixStream::connect(path).await;
             let failed = |error| format!("dial unix {}: connect: {}", path.display(), os_error_text(&error));
             return Ok(Box::new(connected.map_err(failed)?));
@@ -441,7 +442,7 @@ impl Call<'_> {
                 .map_err(|cause| format!("proxyconnect tcp: {cause}"))?,
             None => dial_within(CONNECT_TIMEOUT, host, port).await?,
         };
-        let Way::Tls(config, server_name) = &shared.way else { return Ok(Box::new(stream)) };
+        let Connector::Tls(config, server_name) = &shared.way else { return Ok(Box::new(stream)) };
         if let Some(proxy) = proxy {
             proxy.tunnel(&mut stream, host, port).await?;
         }
@@ -459,7 +460,7 @@ impl Call<'_> {
     ) -> Result<Reply, Error> {
         let (head, body) = response.into_parts();
         let body = self.read_whole(body).await?;
-        self.client.keep(connection);
+        self.client.return_to_pool(connection);
         Ok(Reply { status: head.status.as_u16(), headers: head.headers, body })
     }
 

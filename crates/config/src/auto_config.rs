@@ -12,7 +12,7 @@ use crate::read::Reader;
 
 /// Settings of `auto_encrypt` and `auto_config`.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Introduction {
+pub struct AutoConfigSettings {
     /// Method of this client; `None` if it uses neither.
     pub by: Option<AutoConfigMethod>,
     /// Further names that its certificate is for.
@@ -50,7 +50,7 @@ pub struct Authorizer {
     pub assertions: Vec<String>,
 }
 
-impl Introduction {
+impl AutoConfigSettings {
     /// Returns whether this server accepts agents without a certificate.
     #[must_use]
     pub fn is_offered(&self) -> bool {
@@ -76,7 +76,7 @@ const LISTS: [(&str, &str); 4] = [
     ("auto_config.authorization.static.list_claim_mappings", "ListClaimMappings"),
 ];
 
-pub(crate) fn introduction(reader: &mut Reader<'_>) -> Introduction {
+pub(crate) fn introduction(reader: &mut Reader<'_>) -> AutoConfigSettings {
     let is_configured = reader.flag("auto_config.enabled");
     let is_encrypted = reader.flag("auto_encrypt.tls");
     let by = match (is_configured, is_encrypted) {
@@ -97,7 +97,7 @@ pub(crate) fn introduction(reader: &mut Reader<'_>) -> Introduction {
         let method = Value::Object(given.collect());
         Authorizer { method, assertions: reader.text_list("auto_config.authorization.static.claim_assertions") }
     });
-    Introduction {
+    AutoConfigSettings {
         by,
         names: reader.text_list(names),
         // Those that cannot be read are warned of.

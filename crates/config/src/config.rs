@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use model::{AutopilotConfig, ConfigEntry, Json, TextMap, Token};
 
-use crate::auto_config::Introduction;
+use crate::auto_config::AutoConfigSettings;
 use crate::network::Network;
 use crate::peering::Peering;
 use crate::tls::Tls;
@@ -62,7 +62,7 @@ pub struct Config {
     /// TLS of HTTPS and RPC.
     pub tls: Tls,
     /// Settings of `auto_encrypt` and `auto_config`.
-    pub introduction: Introduction,
+    pub introduction: AutoConfigSettings,
     /// Default for connections without a matching intention; `None` if the ACL default policy decides.
     pub default_intention_allow: Option<bool>,
     /// Cluster peering.
@@ -136,7 +136,7 @@ pub struct Config {
     /// Time in which half of a check's flapping is forgotten; zero for no damping.
     pub check_flap_half_life: Duration,
     /// Most nodes that gossip may turn critical within a minute, percent of those alive, at most 100; 0 for no limit.
-    pub mass_failure_brake_percent: u8,
+    pub mass_failure_limit_percent: u8,
     /// Keep no output of checks at all.
     pub discard_check_output: bool,
     /// Service definitions from files, in the shape of `PUT /v1/agent/service/register`.

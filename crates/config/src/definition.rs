@@ -9,7 +9,7 @@ use crate::suggest::closest;
 
 /// Errors and warnings about definitions.
 #[derive(Default)]
-pub(crate) struct Notes {
+pub(crate) struct Diagnostics {
     /// Errors, with the path of the key.
     pub(crate) wrong: Vec<(String, String)>,
     /// Settings without effect.
@@ -17,7 +17,7 @@ pub(crate) struct Notes {
 }
 
 /// Turns one definition, or a list of them, into a list of registrations.
-pub(crate) fn definitions(fields: &[Field], value: &Value, shown: &str, notes: &mut Notes) -> Value {
+pub(crate) fn definitions(fields: &[Field], value: &Value, shown: &str, notes: &mut Diagnostics) -> Value {
     let Some(found) = objects(value) else {
         notes.wrong.push((shown.to_owned(), format!("'{shown}' expected a map, got '{}'", type_name(value))));
         return Value::Null;
@@ -27,7 +27,7 @@ pub(crate) fn definitions(fields: &[Field], value: &Value, shown: &str, notes: &
     Value::Array(all.collect())
 }
 
-fn definition(fields: &[Field], object: &Map<String, Value>, shown: &str, notes: &mut Notes) -> Value {
+fn definition(fields: &[Field], object: &Map<String, Value>, shown: &str, notes: &mut Diagnostics) -> Value {
     let mut done = Map::new();
     for (key, value) in object {
         let path = format!("{shown}.{key}");
@@ -52,7 +52,7 @@ fn definition(fields: &[Field], object: &Map<String, Value>, shown: &str, notes:
     Value::Object(done)
 }
 
-fn converted(kind: FieldKind, value: &Value, shown: &str, notes: &mut Notes) -> Value {
+fn converted(kind: FieldKind, value: &Value, shown: &str, notes: &mut Diagnostics) -> Value {
     let mut refuse = |name: &str| {
         let got = type_name(value);
         let has_several = shown.ends_with("check") && value.is_array();
@@ -95,7 +95,7 @@ fn converted(kind: FieldKind, value: &Value, shown: &str, notes: &mut Notes) -> 
 }
 
 /// One entry of a map.
-fn entry(kind: FieldKind, value: &Value, shown: &str, notes: &mut Notes) -> Value {
+fn entry(kind: FieldKind, value: &Value, shown: &str, notes: &mut Diagnostics) -> Value {
     match kind {
         FieldKind::TextListMap => converted(FieldKind::TextList, value, shown, notes),
         FieldKind::ByName(fields) => converted(FieldKind::One(fields), value, shown, notes),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use crate::definition::{Notes, definitions};
+use crate::definition::{Diagnostics, definitions};
 use crate::problem::{Origin, Problem};
 use crate::schema::{Kind, Setting, Support, is_section, renamed, setting, settings};
 use crate::suggest::closest;
@@ -160,7 +160,7 @@ impl Walk<'_> {
     }
 
     fn setting(&mut self, setting: &'static Setting, value: &Value, shown: &str) {
-        let mut notes = Notes::default();
+        let mut notes = Diagnostics::default();
         let value = match setting.kind {
             Kind::Definitions(fields) => definitions(fields, value, shown, &mut notes),
             kind => typed(kind, value, shown).unwrap_or_else(|text| {

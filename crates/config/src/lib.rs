@@ -28,7 +28,7 @@ mod validate;
 mod xds;
 
 pub use audit::AuditSink;
-pub use auto_config::{Authorizer, AutoConfigMethod, Introduction};
+pub use auto_config::{Authorizer, AutoConfigMethod, AutoConfigSettings};
 pub use config::{
     Acl, AclTokens, Addresses, Config, Connect, Dns, DownPolicy, GossipTiming, Http, KvReplication, Limits, LogLevel,
     Performance, Ports, RaftRecovery, RequestLimits, Soa, Ui, UiMetrics, UnixSockets,

@@ -23,7 +23,7 @@ use crate::problem::Problem;
 use crate::provider::Provider;
 use crate::read::Reader;
 
-/// The only provider of figures for the web page.
+/// The only provider of metrics for the web page.
 const PROMETHEUS: &str = "prometheus";
 /// Largest `raft_multiplier`.
 const RAFT_MULTIPLIER_MAX: i64 = 10;
@@ -56,7 +56,7 @@ pub(crate) fn validate(
     }
     let provider = reader.text("ui_config.metrics_provider");
     if !matches!(provider.as_str(), "" | PROMETHEUS) {
-        warnings.push(format!("ui_config.metrics_provider {provider:?} is not known; the web page draws no figures"));
+        warnings.push(format!("ui_config.metrics_provider {provider:?} is not known; the web page shows no metrics"));
     }
     if config.ports.https.is_some() && config.https_addrs().is_empty() {
         warnings.push("ports.https is set, but there is no cert_file and key_file: HTTPS stays off".to_owned());
@@ -145,7 +145,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
         check_update_interval: reader.duration("check_update_interval"),
         check_output_max_size: reader.size("check_output_max_size", 1),
         check_flap_half_life: reader.duration("check_flap_half_life"),
-        mass_failure_brake_percent: reader.percent("mass_failure_brake_percent"),
+        mass_failure_limit_percent: reader.percent("mass_failure_limit_percent"),
         discard_check_output: reader.flag("discard_check_output"),
         services: reader.list("services"),
         checks: reader.list("checks"),
@@ -206,7 +206,7 @@ fn ui(reader: &mut Reader<'_>, dev: bool) -> Ui {
     }
 }
 
-/// Figures need a provider that is known, and its address.
+/// Metrics need a provider that is known, and its address.
 fn ui_metrics(reader: &mut Reader<'_>) -> Option<UiMetrics> {
     let provider = reader.text("ui_config.metrics_provider");
     let base_url = reader.text("ui_config.metrics_proxy.base_url").trim_end_matches('/').to_owned();

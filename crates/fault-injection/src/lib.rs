@@ -16,7 +16,7 @@ pub const TAIL_BYTES: usize = 4 * 1024;
 
 /// Deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flaw {
+pub enum InjectedBug {
     /// Disk syncs have no effect.
     NoSync,
     /// Reads are served without verifying that this server is still the leader.
@@ -29,7 +29,7 @@ pub enum Flaw {
 
 thread_local! {
     static DISK_DELAY: Cell<Option<fn() -> Duration>> = const { Cell::new(None) };
-    static FLAW: Cell<Option<Flaw>> = const { Cell::new(None) };
+    static FLAW: Cell<Option<InjectedBug>> = const { Cell::new(None) };
 }
 
 /// Marks this thread as simulated until it ends. `disk_delay` returns the duration of the next disk operation.
@@ -51,12 +51,12 @@ pub fn disk_delay() -> Duration {
 }
 
 /// Enables a bug on this thread; `None` disables it.
-pub fn set_flaw(flaw: Option<Flaw>) {
+pub fn set_flaw(flaw: Option<InjectedBug>) {
     FLAW.set(flaw);
 }
 
 /// Returns whether a bug is enabled on this thread.
 #[must_use]
-pub fn has(flaw: Flaw) -> bool {
+pub fn has(flaw: InjectedBug) -> bool {
     cfg!(debug_assertions) && FLAW.get() == Some(flaw)
 }

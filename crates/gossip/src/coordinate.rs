@@ -114,7 +114,7 @@ fn decode(r: &mut Reader<'_>) -> Result<Option<Coordinate>, WireError> {
 
 /// Recent round-trip times to a peer.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Vicinity {
+pub(crate) struct LatencySamples {
     pub(crate) coordinate: Coordinate,
     recent: Vec<f64>,
 }
@@ -131,7 +131,7 @@ pub(crate) struct Position {
 
 impl Position {
     /// Updates the coordinate after a peer at `other` responded within `rtt`.
-    pub(crate) fn observe(&mut self, peer: &mut Vicinity, other: Coordinate, rtt: Duration, rng: &mut impl Rng) {
+    pub(crate) fn observe(&mut self, peer: &mut LatencySamples, other: Coordinate, rtt: Duration, rng: &mut impl Rng) {
         if rtt > RTT_MAX {
             return;
         }
@@ -203,7 +203,7 @@ mod tests {
     fn distances_are_learned() {
         let mut rng = SmallRng::seed_from_u64(1);
         let mut nodes: Vec<Position> = (0..6).map(|_| Position::default()).collect();
-        let mut ways = vec![vec![Vicinity::default(); 6]; 6];
+        let mut ways = vec![vec![LatencySamples::default(); 6]; 6];
         for _ in 0..4000 {
             let (a, b) = (rng.random_range(0..6usize), rng.random_range(0..6usize));
             if a != b {
@@ -230,7 +230,7 @@ mod tests {
         let far = Coordinate { vec: [1e300; DIMENSIONS], ..Coordinate::default() };
         let mut position = Position::default();
         let mut rng = SmallRng::seed_from_u64(1);
-        position.observe(&mut Vicinity::default(), far, Duration::from_millis(1), &mut rng);
+        position.observe(&mut LatencySamples::default(), far, Duration::from_millis(1), &mut rng);
         assert!(position.coordinate.is_valid());
         assert_eq!(position.resets, 1);
     }

@@ -14,8 +14,8 @@ mod keyring;
 mod lamport;
 pub mod limits;
 mod member;
+mod statistics;
 mod suspicion;
-mod tally;
 mod time;
 mod timing;
 pub mod wire;
@@ -27,7 +27,7 @@ pub use crate::core::{
 };
 pub use keyring::{KeyError, Keyring};
 pub use member::{Member, PoolEvent, Status};
-pub use tally::Tally;
+pub use statistics::Statistics;
 pub use time::Time;
 pub use timing::Timing;
 pub use wire::WireError;

@@ -3,7 +3,7 @@
 use http::StatusCode;
 use http::header::USER_AGENT;
 use http::request::Parts;
-use telemetry::audit::{Asked, Audit, Stage};
+use telemetry::audit::{Audit, AuditedRequest, Stage};
 use uuid::Uuid;
 
 use super::extract::Call;
@@ -36,7 +36,7 @@ impl<'a> Record<'a> {
 
     fn note(&self, stage: &Stage) {
         let user_agent = self.head.headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
-        let asked = Asked {
+        let asked = AuditedRequest {
             id: self.id,
             method: self.head.method.as_str(),
             path: self.head.uri.path(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use backend::cache::{CachedBody, Held, Key};
+use backend::cache::{CachedBody, CachedResult, Key};
 use backend::query_cache::Execution;
 use http::header::{AGE, CACHE_CONTROL, HeaderName, HeaderValue};
 use server::request::{Consistency, ExecuteQuery, Form, Page, Query, ReadMeta, ReadOptions};
@@ -102,14 +102,14 @@ impl Call<'_> {
     }
 
     /// Caches the result of a prepared query, if the client uses the cache.
-    pub fn keep_execution(&self, query: &ExecuteQuery, execution: &Execution) {
+    pub fn cache_execution(&self, query: &ExecuteQuery, execution: &Execution) {
         if self.query.has("cached") && self.state.use_cache {
             self.state.executions.insert(self.query.text("dc"), &self.token(), query, execution.clone());
         }
     }
 }
 
-fn reply(held: &Held, wanted: Consistency, is_hit: bool) -> Answer {
+fn reply(held: &CachedResult, wanted: Consistency, is_hit: bool) -> Answer {
     let CachedBody::Json(json) = &held.body else {
         return Err(Failure::internal("kept rows in place of JSON"));
     };

@@ -252,7 +252,7 @@ static TRANSPARENT_PROXY: Struct = Struct {
         alias("DialedDirectly", &["dialed_directly"], Shape::Bool),
     ],
     opaque: true,
-    finish: Some(|transparent| keep_shown(transparent, TRANSPARENT_PROXY.fields)),
+    finish: Some(|transparent| normalize_fields(transparent, TRANSPARENT_PROXY.fields)),
 };
 
 static ACCESS_LOGS: Struct = Struct {
@@ -266,7 +266,7 @@ static ACCESS_LOGS: Struct = Struct {
         alias("TextFormat", &["text_format"], Shape::TEXT),
     ],
     opaque: true,
-    finish: Some(|logs| keep_shown(logs, ACCESS_LOGS.fields)),
+    finish: Some(|logs| normalize_fields(logs, ACCESS_LOGS.fields)),
 };
 
 const ENVOY_EXTENSIONS: Shape = Shape::List("structs.EnvoyExtensions", &Shape::Struct(&ENVOY_EXTENSION));
@@ -309,7 +309,7 @@ static MESH_GATEWAY: Struct = Struct {
     type_name: "structs.MeshGatewayConfig",
     fields: &[field("Mode", Shape::TEXT)],
     opaque: true,
-    finish: Some(|gateway| keep_shown(gateway, MESH_GATEWAY.fields)),
+    finish: Some(|gateway| normalize_fields(gateway, MESH_GATEWAY.fields)),
 };
 
 static EXPOSE: Struct = Struct {
@@ -340,11 +340,11 @@ pub static CONNECT: Struct = Struct {
     type_name: "structs.ServiceConnect",
     fields: &[field("Native", Shape::Bool), alias("SidecarService", &["sidecar_service"], Shape::Any)],
     opaque: true,
-    finish: Some(|connect| keep_shown(connect, CONNECT.fields)),
+    finish: Some(|connect| normalize_fields(connect, CONNECT.fields)),
 };
 
 /// Sorts the fields and removes empty ones.
-fn keep_shown(object: &mut Map<String, Value>, fields: &[super::decode::Field]) {
+fn normalize_fields(object: &mut Map<String, Value>, fields: &[super::decode::Field]) {
     let mut shown = Map::new();
     for field in fields {
         if let Some(value) = object.remove(field.name).filter(|value| !is_zero(value)) {

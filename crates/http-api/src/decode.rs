@@ -120,13 +120,13 @@ pub enum DecodeError {
 
 /// Decodes a body with a schema.
 pub fn decode<T: DeserializeOwned>(body: &[u8], shape: &'static Struct) -> Result<T, DecodeError> {
-    let value = Place::default().object(parse(body)?, shape)?;
+    let value = FieldPath::default().object(parse(body)?, shape)?;
     Ok(serde_json::from_value(value)?)
 }
 
 /// Decodes a body that does not have to be an object. `null` is decoded as JSON's null.
 pub fn decode_shape<T: DeserializeOwned>(body: &[u8], shape: &'static Shape) -> Result<T, DecodeError> {
-    let value = Place::default().value(parse(body)?, shape)?;
+    let value = FieldPath::default().value(parse(body)?, shape)?;
     Ok(serde_json::from_value(value.unwrap_or(Value::Null))?)
 }
 
@@ -137,7 +137,7 @@ pub fn decode_any(body: &[u8]) -> Result<Value, DecodeError> {
 
 /// Position in the body, for error messages.
 #[derive(Default)]
-struct Place {
+struct FieldPath {
     /// Type name of the innermost object.
     owner: Option<&'static str>,
     path: Vec<&'static str>,
@@ -145,7 +145,7 @@ struct Place {
     frozen: bool,
 }
 
-impl Place {
+impl FieldPath {
     fn object(&mut self, node: Node<'_>, shape: &'static Struct) -> Result<Value, DecodeError> {
         let pairs = match node {
             Node::Map(pairs) => pairs,

@@ -24,22 +24,22 @@ use super::ui::Ui;
 use super::{HttpState, authorize, gzip};
 
 /// Result of the route lookup.
-enum Found<'p> {
+enum RouteMatch<'p> {
     Route(&'static Route, &'p [u8]),
     /// The path lacks the trailing slash.
     AddSlash,
     Nothing,
 }
 
-fn find(path: &[u8]) -> Found<'_> {
+fn find(path: &[u8]) -> RouteMatch<'_> {
     let below = match path.strip_prefix(b"/v1/") {
         Some(below) => below,
         None if path.starts_with(b"/debug/") => &path[1..],
-        None => return Found::Nothing,
+        None => return RouteMatch::Nothing,
     };
     let family = below.split(|byte| *byte == b'/').next().unwrap_or_default();
     let Some((_, routes)) = FAMILIES.iter().find(|(name, _)| name.as_bytes() == family) else {
-        return Found::Nothing;
+        return RouteMatch::Nothing;
     };
     let mut best: Option<(&'static Route, &[u8])> = None;
     for route in *routes {
@@ -53,9 +53,11 @@ fn find(path: &[u8]) -> Found<'_> {
         }
     }
     match best {
-        Some((route, tail)) => Found::Route(route, tail),
-        None if routes.iter().any(|route| route.pattern.as_bytes().strip_suffix(b"/") == Some(path)) => Found::AddSlash,
-        None => Found::Nothing,
+        Some((route, tail)) => RouteMatch::Route(route, tail),
+        None if routes.iter().any(|route| route.pattern.as_bytes().strip_suffix(b"/") == Some(path)) => {
+            RouteMatch::AddSlash
+        }
+        None => RouteMatch::Nothing,
     }
 }
 
@@ -84,21 +86,21 @@ pub async fn answer(State(state): State<Arc<HttpState>>, request: Request<Body>)
     }
     let path = match resolve_path(head.uri.path()) {
         Path::Clean(path) => path,
-        Path::Elsewhere(path) => return redirect(&head.method, path, raw_query),
+        Path::Redirect(path) => return redirect(&head.method, path, raw_query),
         Path::Unprintable => return plain(Ok(Reply::empty(StatusCode::BAD_REQUEST))).await,
         Path::Bad => return plain(Err(Failure::bad_request("400 Bad Request"))).await,
     };
     let (route, path_suffix) = match find(&path) {
-        Found::Route(route, suffix) if is_literal(route.pattern, suffix, head.uri.path()) => (route, suffix),
+        RouteMatch::Route(route, suffix) if is_literal(route.pattern, suffix, head.uri.path()) => (route, suffix),
         _ if path.windows(2).any(|pair| pair == b"//") => return redirect(&head.method, shortest(&path), raw_query),
-        Found::Route(route, suffix) => (route, suffix),
-        Found::AddSlash => {
+        RouteMatch::Route(route, suffix) => (route, suffix),
+        RouteMatch::AddSlash => {
             let target = format!("{}/", super::escape::encode_path(&path));
             return redirect(&head.method, target, raw_query);
         }
-        Found::Nothing if let Some(ui) = &state.ui => return page(ui, &head, &path).await,
-        Found::Nothing if *path == *b"/" => return plain(Ok(Reply::text(StatusCode::OK, "Consul Agent"))).await,
-        Found::Nothing => return plain(Ok(Reply::empty(StatusCode::NOT_FOUND))).await,
+        RouteMatch::Nothing if let Some(ui) = &state.ui => return page(ui, &head, &path).await,
+        RouteMatch::Nothing if *path == *b"/" => return plain(Ok(Reply::text(StatusCode::OK, "Consul Agent"))).await,
+        RouteMatch::Nothing => return plain(Ok(Reply::empty(StatusCode::NOT_FOUND))).await,
     };
     let query = match Query::parse(raw_query) {
         Ok(query) => query,

@@ -317,7 +317,7 @@ impl Call<'_> {
             return Err(refuse(size));
         }
         let mut body = self.take_stream();
-        let mut whole = Whole::default();
+        let mut whole = BodyBuffer::default();
         while let Some(frame) = next_frame(&mut body).await? {
             if whole.len() + frame.len() > max {
                 // The amount received beyond the limit is arbitrary, so the message contains the limit plus one.
@@ -338,12 +338,12 @@ fn enterprise(kind: &str, name: &str, what: &str) -> Failure {
 
 /// Buffer for a complete body. A body with a single frame is not copied.
 #[derive(Default)]
-struct Whole {
+struct BodyBuffer {
     first: Option<Bytes>,
     joined: BytesMut,
 }
 
-impl Whole {
+impl BodyBuffer {
     fn len(&self) -> usize {
         self.first.as_ref().map_or(self.joined.len(), Bytes::len)
     }

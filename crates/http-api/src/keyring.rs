@@ -3,7 +3,7 @@
 use http::StatusCode;
 use local::multi_error;
 use serde::Deserialize;
-use serf::keyring::{KeyOperation, KeyReport, RELAY_FACTOR_MAX, Told, errors, run};
+use serf::keyring::{KeyOperation, KeyReport, RELAY_FACTOR_MAX, WireReport, errors, run};
 use server::request::{Action, Cluster, Response};
 
 use super::decode::{Shape, Struct, decode, field};
@@ -75,7 +75,7 @@ async fn in_other_datacenters(call: &Call<'_>, operation: KeyOperation, key: &st
     let reports = names.into_iter().map(|datacenter| async move {
         let question = Cluster::Keys { operation, key: key.to_owned(), relay_factor };
         let told = match call.ask_in(&datacenter, Action::Cluster(question)).await {
-            Ok(Response::Json(json)) => serde_json::from_slice::<Told>(&json).map_err(|error| error.to_string()),
+            Ok(Response::Json(json)) => serde_json::from_slice::<WireReport>(&json).map_err(|error| error.to_string()),
             Ok(other) => Err(unexpected(&other).message().to_string()),
             Err(failure) => Err(failure.message().to_string()),
         };

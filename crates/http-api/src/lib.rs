@@ -30,8 +30,6 @@ mod keyring;
 mod kv;
 pub mod limits;
 mod listener;
-#[cfg(test)]
-mod lone;
 mod mesh;
 mod metrics_proxy;
 mod operator;
@@ -48,6 +46,8 @@ mod routes;
 mod session;
 mod snapshot;
 mod sockets;
+#[cfg(test)]
+mod standalone;
 mod status;
 mod stream;
 mod txn;
@@ -70,7 +70,7 @@ use model::NodeName;
 use telemetry::audit::Audit;
 use xds_server::Proxies;
 
-pub use agent::AgentFacts;
+pub use agent::AgentContext;
 pub use dispatch::answer;
 pub use limits::Limits;
 pub use listener::serve;
@@ -85,7 +85,7 @@ pub struct HttpState {
     /// Connection to the servers.
     pub backend: Backend,
     /// State of the agent for its own endpoints.
-    pub agent: Arc<AgentFacts>,
+    pub agent: Arc<AgentContext>,
     /// ACL resolution and tokens of this agent.
     pub rights: AclResolver,
     /// Datacenter of this agent.

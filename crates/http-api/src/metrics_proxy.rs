@@ -58,7 +58,10 @@ impl MetricsProxy {
 /// to all of them.
 pub async fn answer(call: &mut Call<'_>) -> Answer {
     let Some(metrics_proxy) = &call.state.metrics_proxy else {
-        return Err(Failure::new(StatusCode::NOT_FOUND, "There are no figures: set ui_config.metrics_proxy.base_url"));
+        return Err(Failure::new(
+            StatusCode::NOT_FOUND,
+            "The metrics proxy is not enabled: set ui_config.metrics_proxy.base_url",
+        ));
     };
     let caller = call.caller().await?;
     caller.require(Resource::Service, "", Level::Read)?;

@@ -11,7 +11,7 @@ pub enum Path<'a> {
     /// Path to match with the routes.
     Clean(Cow<'a, [u8]>),
     /// Redirect to this encoded path, because the original one contained `/./` or `/../`.
-    Elsewhere(String),
+    Redirect(String),
     /// The path cannot be decoded.
     Bad,
     /// The decoded path contains control characters.
@@ -30,7 +30,7 @@ pub fn resolve_path(raw: &str) -> Path<'_> {
     if is_clean(&decoded) {
         return Path::Clean(decoded);
     }
-    Path::Elsewhere(shortest(&decoded))
+    Path::Redirect(shortest(&decoded))
 }
 
 /// Returns the shortest equivalent of a decoded path, encoded.
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     fn elsewhere(path: &str) -> Path<'static> {
-        Path::Elsewhere(path.to_owned())
+        Path::Redirect(path.to_owned())
     }
 
     #[test]

@@ -86,7 +86,7 @@ static QUERY: Struct = Struct {
 /// Common fields at the end of query responses.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Facts<'a, T> {
+struct WithQueryMeta<'a, T> {
     #[serde(flatten)]
     answer: &'a T,
     index: u64,
@@ -95,7 +95,7 @@ struct Facts<'a, T> {
     consistency_level: &'static str,
 }
 
-impl<'a, T: Serialize> Facts<'a, T> {
+impl<'a, T: Serialize> WithQueryMeta<'a, T> {
     fn reply(answer: &'a T, meta: &ReadMeta) -> Answer {
         let consistency_level = match meta.consistency {
             Consistency::Stale => "stale",
@@ -192,7 +192,7 @@ async fn explain(call: &Call<'_>, id_or_name: &str) -> Answer {
     let (meta, body) = call.read(options, query).await.map_err(Failure::with_read_headers_unless_missing)?;
     match body {
         Body::Rows(Rows::PreparedQueries(found)) if found.len() == 1 => {
-            Facts::reply(&Explanation { query: &found[0] }, &meta)
+            WithQueryMeta::reply(&Explanation { query: &found[0] }, &meta)
         }
         _ => Err(Failure::internal("unexpected answer from the server in place of a query")),
     }
@@ -222,7 +222,7 @@ async fn execute(call: &Call<'_>, id_or_name: &str) -> Answer {
     if let Some(kept) = call.kept_execution(&wanted)? {
         // The header contains the requested consistency mode.
         let meta = ReadMeta { consistency: options.consistency, ..kept.meta };
-        return Ok(mark_hit(Facts::reply(&*kept.found, &meta)?, kept.at.elapsed()));
+        return Ok(mark_hit(WithQueryMeta::reply(&*kept.found, &meta)?, kept.at.elapsed()));
     }
     let query = Query::ExecuteQuery(wanted.clone());
     let (meta, body) = call.read(options, query).await.map_err(Failure::with_read_headers_unless_missing)?;
@@ -232,8 +232,8 @@ async fn execute(call: &Call<'_>, id_or_name: &str) -> Answer {
                 found = with_wan_addresses(found);
             }
             let execution = Execution { meta, found: Arc::new(found), at: Instant::now() };
-            call.keep_execution(&wanted, &execution);
-            Ok(call.mark_uncached(Facts::reply(&*execution.found, &meta)?))
+            call.cache_execution(&wanted, &execution);
+            Ok(call.mark_uncached(WithQueryMeta::reply(&*execution.found, &meta)?))
         }
         _ => Err(Failure::internal("unexpected answer from the server in place of an execution")),
     }

@@ -43,7 +43,7 @@ static SESSION: Struct = Struct {
 /// Fields of the `create` body that were provided.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct Given {
+struct CreateFields {
     name: String,
     node: Option<NodeName>,
     lock_delay: Json,
@@ -72,8 +72,11 @@ pub async fn create(call: &mut Call<'_>) -> Answer {
 
 fn read_session(body: &[u8], own_node: &NodeName) -> Result<Session, Failure> {
     let failed = |why: &dyn std::fmt::Display| Failure::bad_request(format!("Request decode failed: {why}"));
-    let given: Given =
-        if body.is_empty() { Given::default() } else { decode(body, &SESSION).map_err(|error| failed(&error))? };
+    let given: CreateFields = if body.is_empty() {
+        CreateFields::default()
+    } else {
+        decode(body, &SESSION).map_err(|error| failed(&error))?
+    };
     let behavior = match given.behavior.as_str() {
         "" | "release" => SessionBehavior::Release,
         "delete" => SessionBehavior::Delete,

@@ -2,7 +2,7 @@
 
 use archive::CONTENT_TYPE;
 use axum::body::Body;
-use backend::transfer::{Elsewhere, PIECE_BYTES, Piece, Pull, Push};
+use backend::transfer::{PIECE_BYTES, Piece, Pull, Push, RemoteTarget};
 use bytes::{Bytes, BytesMut};
 use futures::stream;
 use http::{HeaderValue, StatusCode};
@@ -64,9 +64,9 @@ pub async fn restore(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the target of a transfer to another datacenter, if applicable.
-fn elsewhere(call: &Call<'_>, server: &ServerId) -> Option<Elsewhere> {
+fn elsewhere(call: &Call<'_>, server: &ServerId) -> Option<RemoteTarget> {
     let datacenter = || call.query.text("dc").to_owned();
-    call.is_elsewhere().then(|| Elsewhere { datacenter: datacenter(), server: server.clone() })
+    call.is_elsewhere().then(|| RemoteTarget { datacenter: datacenter(), server: server.clone() })
 }
 
 async fn open(call: &Call<'_>, question: Cluster) -> Result<(ServerId, u64, ReadMeta), Failure> {

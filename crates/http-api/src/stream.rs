@@ -190,7 +190,7 @@ async fn watch_keys(source: Source, frames: Frames, prefix: Key, resume: u64) ->
         }
         known.clear();
     }
-    let mut index = tell_all(&frames, &mut known, changes).await?;
+    let mut index = send_all(&frames, &mut known, changes).await?;
     loop {
         let wait_for = meta.index;
         (meta, changes) = source.since(&prefix, index, wait_for).await?;
@@ -203,7 +203,7 @@ async fn watch_keys(source: Source, frames: Frames, prefix: Key, resume: u64) ->
             frames.event("reset", None, &json!({"Index": changes.index})).await?;
             known.clear();
             (meta, changes) = source.since(&prefix, 0, 0).await?;
-            index = tell_all(&frames, &mut known, changes).await?;
+            index = send_all(&frames, &mut known, changes).await?;
             continue;
         }
         index = changes.index;
@@ -218,21 +218,21 @@ async fn watch_keys(source: Source, frames: Frames, prefix: Key, resume: u64) ->
             true => source.known_keys(&prefix).await?,
             false => BTreeSet::new(),
         };
-        tell_keys(&frames, &mut known, changes, &left).await?;
+        send_changes(&frames, &mut known, changes, &left).await?;
     }
 }
 
 /// Sends all entries and an event that marks their end. Returns the current index.
-async fn tell_all(frames: &Frames, known: &mut BTreeSet<Key>, mut changes: KvSince) -> Result<u64, End> {
+async fn send_all(frames: &Frames, known: &mut BTreeSet<Key>, mut changes: KvSince) -> Result<u64, End> {
     let index = changes.index;
     changes.deleted.clear();
-    tell_keys(frames, known, changes, &BTreeSet::new()).await?;
+    send_changes(frames, known, changes, &BTreeSet::new()).await?;
     frames.event("current", Some(index), &json!({"Index": index})).await?;
     Ok(index)
 }
 
 /// Sends the changes ordered by index. The last event of each index has an ID.
-async fn tell_keys(
+async fn send_changes(
     frames: &Frames,
     known: &mut BTreeSet<Key>,
     changes: KvSince,

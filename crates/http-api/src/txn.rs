@@ -3,7 +3,7 @@
 use base64::engine::general_purpose::STANDARD;
 use base64::{DecodeError, Engine as _};
 use http::StatusCode;
-use model::{Blob, ObjectVerb, TxnAnswer, TxnLook, TxnOp, TxnResult};
+use model::{Blob, ObjectVerb, TxnAnswer, TxnOp, TxnRead, TxnResult};
 use serde_json::{Value, json};
 use server::request::{
     Action, Answer as Rows, Body, Form, KvChange, KvVerb, Query, ReadMeta, ReadOptions, Response, Write,
@@ -17,7 +17,7 @@ use super::txn_shapes::{CheckOperation, KvOperation, NodeOperation, OPERATIONS, 
 /// `PUT`: runs a transaction. A read-only transaction is a read with the requested consistency mode.
 pub async fn put(call: &mut Call<'_>) -> Answer {
     let operations = read_operations(call).await?;
-    let looks: Option<Vec<TxnLook>> = operations.iter().map(as_look).collect();
+    let looks: Option<Vec<TxnRead>> = operations.iter().map(as_look).collect();
     let Some(operations_of_read) = looks else {
         return match call.ask(Action::Write(Write::Txn(operations))).await? {
             Response::Txn(answer) => reply(&answer, None),
@@ -32,7 +32,7 @@ pub async fn put(call: &mut Call<'_>) -> Answer {
     }
 }
 
-fn as_look(operation: &TxnOp) -> Option<TxnLook> {
+fn as_look(operation: &TxnOp) -> Option<TxnRead> {
     match operation {
         TxnOp::Look(look) => Some(look.clone()),
         TxnOp::Kv(_) | TxnOp::Node { .. } | TxnOp::Service { .. } | TxnOp::Check { .. } => None,
@@ -95,12 +95,12 @@ fn convert_kv(operation: KvOperation, value_max: usize) -> Result<TxnOp, Failure
         "delete" => KvVerb::Delete,
         "delete-cas" => KvVerb::DeleteCas,
         "delete-tree" => KvVerb::DeleteTree,
-        "get" => return Ok(TxnOp::Look(TxnLook::KvGet { key })),
-        "get-or-empty" => return Ok(TxnOp::Look(TxnLook::KvGetOrEmpty { key })),
-        "get-tree" => return Ok(TxnOp::Look(TxnLook::KvTree { prefix: key })),
-        "check-index" => return Ok(TxnOp::Look(TxnLook::KvIndex { key, index })),
-        "check-session" => return Ok(TxnOp::Look(TxnLook::KvSession { key, session })),
-        "check-not-exists" => return Ok(TxnOp::Look(TxnLook::KvAbsent { key })),
+        "get" => return Ok(TxnOp::Look(TxnRead::KvGet { key })),
+        "get-or-empty" => return Ok(TxnOp::Look(TxnRead::KvGetOrEmpty { key })),
+        "get-tree" => return Ok(TxnOp::Look(TxnRead::KvTree { prefix: key })),
+        "check-index" => return Ok(TxnOp::Look(TxnRead::KvIndex { key, index })),
+        "check-session" => return Ok(TxnOp::Look(TxnRead::KvSession { key, session })),
+        "check-not-exists" => return Ok(TxnOp::Look(TxnRead::KvAbsent { key })),
         verb => return Ok(refused("KV", verb)),
     };
     let value = Blob::new(value);
@@ -112,7 +112,7 @@ fn convert_node(operation: NodeOperation) -> TxnOp {
     let node = operation.node;
     match object_verb(&operation.verb) {
         Some(verb) => TxnOp::Node { verb, node },
-        None if operation.verb == "get" => TxnOp::Look(TxnLook::Node { id: node.id, node: node.node }),
+        None if operation.verb == "get" => TxnOp::Look(TxnRead::Node { id: node.id, node: node.node }),
         None => refused("Node", &operation.verb),
     }
 }
@@ -121,7 +121,7 @@ fn convert_service(operation: ServiceOperation) -> TxnOp {
     let ServiceOperation { verb, node, service } = operation;
     match object_verb(&verb) {
         Some(verb) => TxnOp::Service { verb, node, service },
-        None if verb == "get" => TxnOp::Look(TxnLook::Service { node, id: service.id }),
+        None if verb == "get" => TxnOp::Look(TxnRead::Service { node, id: service.id }),
         None => refused("Service", &verb),
     }
 }
@@ -130,7 +130,7 @@ fn convert_check(operation: CheckOperation) -> TxnOp {
     let check = operation.check;
     match object_verb(&operation.verb) {
         Some(verb) => TxnOp::Check { verb, check },
-        None if operation.verb == "get" => TxnOp::Look(TxnLook::Check { node: check.node, id: check.check_id }),
+        None if operation.verb == "get" => TxnOp::Look(TxnRead::Check { node: check.node, id: check.check_id }),
         None => refused("Check", &operation.verb),
     }
 }
@@ -146,7 +146,7 @@ fn object_verb(verb: &str) -> Option<ObjectVerb> {
 }
 
 fn refused(family: &str, verb: &str) -> TxnOp {
-    TxnOp::Look(TxnLook::Refused { what: format!("unknown {family} verb {verb:?}") })
+    TxnOp::Look(TxnRead::Refused { what: format!("unknown {family} verb {verb:?}") })
 }
 
 /// Decodes base64 like Go, which ignores line breaks.

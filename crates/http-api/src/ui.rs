@@ -50,7 +50,7 @@ pub struct UiSettings {
     /// Custom directory with the files of the UI; defaults to the embedded ones.
     pub dir: Option<PathBuf>,
     /// True if metrics of services are available.
-    pub has_figures: bool,
+    pub has_metrics: bool,
 }
 
 /// Web UI.
@@ -70,7 +70,7 @@ impl Ui {
             "datacenter": settings.datacenter,
             "acls": settings.acls,
             "dashboards": settings.dashboards,
-            "figures": settings.has_figures,
+            "figures": settings.has_metrics,
             "version": model::version::CONCORD_VERSION,
         });
         Self { base: settings.base, settings: told.to_string(), dir: settings.dir }
@@ -201,7 +201,7 @@ mod tests {
             acls: true,
             dashboards,
             dir,
-            has_figures: false,
+            has_metrics: false,
         })
     }
 

@@ -23,7 +23,7 @@ use super::probe::Action;
 use super::registry::{Change, OutputDelay, Registry, Source};
 use super::sidecar;
 use super::spec::{CheckSpec, ServiceSpec, StandaloneCheckSpec};
-use super::store::{KeptCheck, KeptService, KeptState, Store, StoreError};
+use super::store::{Store, StoreError, StoredCheck, StoredCheckState, StoredService};
 use crate::check_runner::Runner;
 use crate::checks::{Outcome, output};
 
@@ -82,7 +82,7 @@ struct Registration {
 }
 
 /// Function that sends a request to the servers.
-pub type Ask = Arc<dyn Fn(Request) -> BoxFuture<'static, Result<Response, RequestError>> + Send + Sync>;
+pub type ServerCall = Arc<dyn Fn(Request) -> BoxFuture<'static, Result<Response, RequestError>> + Send + Sync>;
 
 /// Local registrations of this agent.
 pub struct LocalAgent {
@@ -106,7 +106,7 @@ impl LocalAgent {
         settings: Settings,
         store: Option<Store>,
         registry: Registry,
-        ask: Option<Ask>,
+        ask: Option<ServerCall>,
         this: Weak<Self>,
     ) -> Self {
         Self {
@@ -291,8 +291,8 @@ impl LocalAgent {
             dropped.retain(|old| !checks.iter().any(|new| new.check.check_id == *old));
             Ok::<_, LocalError>(dropped)
         })?;
-        let kept = KeptService { token: token.clone(), service: service.clone(), source, is_sidecar };
-        let kept_checks: Vec<KeptCheck> = checks.iter().map(|built| kept_check(built, &token, source)).collect();
+        let kept = StoredService { token: token.clone(), service: service.clone(), source, is_sidecar };
+        let kept_checks: Vec<StoredCheck> = checks.iter().map(|built| kept_check(built, &token, source)).collect();
         let removed = dropped.clone();
         self.on_disk(move |store| {
             if source == Source::Remote {
@@ -458,10 +458,10 @@ impl LocalAgent {
             let agents = self.settings.check_output_max_size;
             spec.map_or(agents, |spec| spec.output_max(agents))
         });
-        let text = output::keep_first(text, limit);
+        let text = output::truncate(text, limit);
         let ttl = self.runner.refresh_ttl(id, &text, Instant::now()).ok_or_else(|| LocalError::NotTtl(id.clone()))?;
         self.set_result(id, status, &text);
-        let state = KeptState::new(id.clone(), status.to_string(), text, ttl, SystemTime::now());
+        let state = StoredCheckState::new(id.clone(), status.to_string(), text, ttl, SystemTime::now());
         self.on_disk(move |store| store.put_state(&state)).await?;
         Ok(())
     }
@@ -565,6 +565,6 @@ impl LocalAgent {
     }
 }
 
-fn kept_check(built: &BuiltCheck, token: &Token, source: Source) -> KeptCheck {
-    KeptCheck { check: built.check.clone(), spec: Some(built.spec.clone()), token: token.clone(), source }
+fn kept_check(built: &BuiltCheck, token: &Token, source: Source) -> StoredCheck {
+    StoredCheck { check: built.check.clone(), spec: Some(built.spec.clone()), token: token.clone(), source }
 }

@@ -11,7 +11,7 @@ use server::request::{Action, Answer, Body, Query, ReadOptions, Request, Request
 
 use crate::checks::Outcome;
 use crate::limits::{ALIAS_PAUSE_MIN, ALIAS_RETRY};
-use crate::{Ask, LocalAgent};
+use crate::{LocalAgent, ServerCall};
 
 /// Target of an alias check.
 #[derive(Clone, Debug)]
@@ -69,14 +69,14 @@ impl Alias {
     pub async fn follow_remote(
         self,
         local: Weak<LocalAgent>,
-        ask: Ask,
+        ask: ServerCall,
         token: Token,
         report: impl Fn(&LocalAgent, &Outcome),
     ) {
         let node = NodeName::new(&self.node);
         let mut index = 0;
         loop {
-            let found = self.look(&ask, &token, &node, index).await;
+            let found = self.wait_for_checks(&ask, &token, &node, index).await;
             let Some(local) = local.upgrade() else { return };
             let pause = match found {
                 Ok((outcome, at)) => {
@@ -97,9 +97,9 @@ impl Alias {
     }
 
     /// Waits until the checks of the node are newer than `index`.
-    async fn look(
+    async fn wait_for_checks(
         &self,
-        ask: &Ask,
+        ask: &ServerCall,
         token: &Token,
         node: &NodeName,
         index: u64,

@@ -18,7 +18,7 @@ use crate::checks::flapping::Damper;
 use crate::checks::thresholds::Thresholds;
 use crate::checks::ttl::Ttl;
 use crate::checks::{CheckContext, Outcome};
-use crate::{Action, Ask, CheckSpec, LocalAgent, Probe, Timing};
+use crate::{Action, CheckSpec, LocalAgent, Probe, ServerCall, Timing};
 
 /// Set of running checks.
 pub struct Runner {
@@ -28,7 +28,7 @@ pub struct Runner {
     ttl_began: Notify,
     context: Arc<CheckContext>,
     /// Function that sends requests to the servers, for aliases of other nodes.
-    ask: Option<Ask>,
+    ask: Option<ServerCall>,
     /// Half-life of the penalty for flapping checks; zero disables damping.
     flap_half_life: Duration,
     generation: AtomicU64,
@@ -43,7 +43,7 @@ enum Running {
 impl Runner {
     /// Creates a runner that reports to `local`.
     #[must_use]
-    pub fn new(local: Weak<LocalAgent>, tls: TlsSettings, ask: Option<Ask>, flap_half_life: Duration) -> Self {
+    pub fn new(local: Weak<LocalAgent>, tls: TlsSettings, ask: Option<ServerCall>, flap_half_life: Duration) -> Self {
         Self {
             local,
             running: Mutex::default(),

@@ -9,13 +9,13 @@ use std::time::{Instant, SystemTime};
 
 use model::{HealthCheck, ServiceId, Status};
 
-use super::agent::{Ask, LocalAgent, Settings};
+use super::agent::{LocalAgent, ServerCall, Settings};
 use super::build::BuiltCheck;
 use super::error::LocalError;
 use super::registry::{OutputDelay, Registry, Source};
 use super::sidecar::sidecar_id;
 use super::spec::{ServiceSpec, StandaloneCheckSpec};
-use super::store::{Kept, Store, StoreError};
+use super::store::{Store, StoreError, StoredRegistrations};
 
 /// Reason why the registrations cannot be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +53,7 @@ impl LocalAgent {
         data_dir: Option<&Path>,
         services: &[ServiceSpec],
         checks: &[StandaloneCheckSpec],
-        ask: Option<Ask>,
+        ask: Option<ServerCall>,
     ) -> Result<Arc<Self>, OpenError> {
         let store = data_dir.map(Store::open).transpose()?;
         let kept = store.as_ref().map(Store::load).transpose()?.unwrap_or_default();
@@ -136,7 +136,7 @@ fn check_id(spec: &StandaloneCheckSpec) -> &str {
 }
 
 /// Restores the stored registrations. Checks without their service are dropped.
-fn restore(kept: Kept, wall_clock: SystemTime, now: Instant) -> Registry {
+fn restore(kept: StoredRegistrations, wall_clock: SystemTime, now: Instant) -> Registry {
     let mut registry = Registry::default();
     for service in kept.services {
         let id = service.service.id.clone();

@@ -7,7 +7,7 @@ use model::{CheckId, HealthCheck, NodeService, ServiceId, Token};
 use super::LocalAgent;
 use super::error::LocalError;
 use super::registry::Source;
-use super::store::KeptCheck;
+use super::store::StoredCheck;
 
 /// ID of the check for node maintenance.
 pub const NODE_MAINTENANCE: &str = "_node_maintenance";
@@ -82,7 +82,7 @@ impl LocalAgent {
         if self.with_registry(|registry| registry.checks().contains_key(&check.check_id)) {
             return Ok(());
         }
-        let kept = KeptCheck { check: check.clone(), spec: None, token: token.clone(), source: Source::Local };
+        let kept = StoredCheck { check: check.clone(), spec: None, token: token.clone(), source: Source::Local };
         self.on_disk(move |store| store.put_check(&kept)).await?;
         self.with_registry_mut(|registry| registry.put_fixed_check(check, token, Instant::now()));
         self.notify();

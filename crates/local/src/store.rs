@@ -44,7 +44,7 @@ impl StoreError {
 /// Stored service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct KeptService {
+pub struct StoredService {
     /// Token for the registration.
     #[serde(default)]
     pub token: Token,
@@ -61,7 +61,7 @@ pub struct KeptService {
 /// Stored check.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct KeptCheck {
+pub struct StoredCheck {
     /// Catalog record.
     pub check: HealthCheck,
     /// Configuration of the check; `None` for maintenance checks.
@@ -78,7 +78,7 @@ pub struct KeptCheck {
 /// Stored result of a TTL check, valid until its TTL expires.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct KeptState {
+pub struct StoredCheckState {
     /// Check ID.
     #[serde(rename = "CheckID")]
     pub check_id: CheckId,
@@ -91,7 +91,7 @@ pub struct KeptState {
     pub expires: u64,
 }
 
-impl KeptState {
+impl StoredCheckState {
     /// Creates a result that expires `ttl` after `now`.
     #[must_use]
     pub fn new(check_id: CheckId, status: String, output: String, ttl: Duration, now: SystemTime) -> Self {
@@ -111,13 +111,13 @@ fn unix_seconds(time: SystemTime) -> u64 {
 
 /// Contents of the store.
 #[derive(Debug, Default)]
-pub struct Kept {
+pub struct StoredRegistrations {
     /// Services.
-    pub services: Vec<KeptService>,
+    pub services: Vec<StoredService>,
     /// Checks.
-    pub checks: Vec<KeptCheck>,
+    pub checks: Vec<StoredCheck>,
     /// Results of TTL checks by check ID.
-    pub states: BTreeMap<CheckId, KeptState>,
+    pub states: BTreeMap<CheckId, StoredCheckState>,
 }
 
 /// Store in a data directory.
@@ -146,11 +146,11 @@ impl Store {
     ///
     /// # Errors
     /// If a directory cannot be listed.
-    pub fn load(&self) -> Result<Kept, StoreError> {
-        let states: Vec<KeptState> = load_folder(&self.states, |state: &KeptState| &state.check_id)?;
-        Ok(Kept {
-            services: load_folder(&self.services, |kept: &KeptService| &kept.service.id)?,
-            checks: load_folder(&self.checks, |kept: &KeptCheck| &kept.check.check_id)?,
+    pub fn load(&self) -> Result<StoredRegistrations, StoreError> {
+        let states: Vec<StoredCheckState> = load_folder(&self.states, |state: &StoredCheckState| &state.check_id)?;
+        Ok(StoredRegistrations {
+            services: load_folder(&self.services, |kept: &StoredService| &kept.service.id)?,
+            checks: load_folder(&self.checks, |kept: &StoredCheck| &kept.check.check_id)?,
             states: states.into_iter().map(|state| (state.check_id.clone(), state)).collect(),
         })
     }
@@ -159,7 +159,7 @@ impl Store {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn put_service(&self, kept: &KeptService) -> Result<(), StoreError> {
+    pub fn put_service(&self, kept: &StoredService) -> Result<(), StoreError> {
         write_durably(&self.services.join(file_name(&kept.service.id)), &to_json(kept))
     }
 
@@ -167,7 +167,7 @@ impl Store {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn put_check(&self, kept: &KeptCheck) -> Result<(), StoreError> {
+    pub fn put_check(&self, kept: &StoredCheck) -> Result<(), StoreError> {
         write_durably(&self.checks.join(file_name(&kept.check.check_id)), &to_json(kept))
     }
 
@@ -175,7 +175,7 @@ impl Store {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn put_state(&self, state: &KeptState) -> Result<(), StoreError> {
+    pub fn put_state(&self, state: &StoredCheckState) -> Result<(), StoreError> {
         let path = self.states.join(file_name(&state.check_id));
         let beside = with_suffix(&path, TEMPORARY);
         create_private(&beside)
@@ -302,9 +302,9 @@ fn to_json<T: Serialize>(value: &T) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    fn service(id: &str) -> KeptService {
+    fn service(id: &str) -> StoredService {
         let service = NodeService { id: id.into(), service: "web".into(), port: 80, ..NodeService::default() };
-        KeptService { token: Token::new("t"), service, source: Source::Remote, is_sidecar: false }
+        StoredService { token: Token::new("t"), service, source: Source::Remote, is_sidecar: false }
     }
 
     fn store() -> (tempfile::TempDir, Store) {
@@ -345,7 +345,8 @@ mod tests {
         store.put_service(&service("web")).expect("written");
         // The two states after a crash: an incomplete temporary file, and a complete one that was not renamed yet.
         let beside = folder.path().join("services").join(format!("{}{TEMPORARY}", file_name("web")));
-        for left in [&b"{\"Token\":\"\",\"Serv"[..], &to_json(&KeptService { source: Source::Local, ..service("web") })]
+        for left in
+            [&b"{\"Token\":\"\",\"Serv"[..], &to_json(&StoredService { source: Source::Local, ..service("web") })]
         {
             fs::write(&beside, left).expect("written");
             let loaded = store.load().expect("loads");
@@ -370,7 +371,7 @@ mod tests {
     #[test]
     fn states_end_with_their_ttl() {
         let now = UNIX_EPOCH + Duration::from_secs(1000);
-        let state = KeptState::new("c".into(), "passing".into(), String::new(), Duration::from_secs(10), now);
+        let state = StoredCheckState::new("c".into(), "passing".into(), String::new(), Duration::from_secs(10), now);
         assert!(state.is_valid(now + Duration::from_secs(9)));
         assert!(!state.is_valid(now + Duration::from_secs(10)));
     }

@@ -95,7 +95,7 @@ pub use service::{NodeService, ServiceAddress, Weights};
 pub use service_intentions::IntentionSource;
 pub use session::{HeldLock, LockDelay, ServiceCheck, Session, SessionBehavior};
 pub use time::Timestamp;
-pub use txn::{ObjectVerb, TxnAnswer, TxnError, TxnLook, TxnOp, TxnResult};
+pub use txn::{ObjectVerb, TxnAnswer, TxnError, TxnOp, TxnRead, TxnResult};
 pub use views::{CheckServiceNode, NodeServices, ServiceInstance};
 pub use virtual_ip::{VIRTUAL_ADDRESS_TAG, VirtualIpChange, VirtualIps};
 

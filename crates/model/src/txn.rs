@@ -10,7 +10,7 @@ use crate::{CheckId, HealthCheck, Key, KvChange, KvEntry, Node, NodeId, NodeName
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum TxnOp {
     /// Read or verify an object.
-    Look(TxnLook),
+    Look(TxnRead),
     /// Change keys.
     Kv(KvChange),
     /// Change a node.
@@ -54,7 +54,7 @@ pub enum ObjectVerb {
 /// Read-only operation. A transaction that consists only of these is a read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the sentence of a variant explains its fields")]
-pub enum TxnLook {
+pub enum TxnRead {
     /// Read a key, which must exist.
     KvGet { key: Key },
     /// Read all entries with a prefix, if any.

@@ -61,7 +61,7 @@ impl NodeProxy {
     }
 
     /// Drops the certificates of other services than these.
-    fn keep_identities(&self, services: &BTreeSet<String>) {
+    fn retain_identities(&self, services: &BTreeSet<String>) {
         let mut identities = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
         identities.retain(|service, _| services.contains(service));
     }

@@ -87,7 +87,7 @@ impl Serving {
         *joining = None;
         let services =
             served.values().map(|served| served.pod.read().unwrap_or_else(PoisonError::into_inner).service.clone());
-        self.node.keep_identities(&services.collect());
+        self.node.retain_identities(&services.collect());
     }
 
     /// Waits until a pod that starts is served. One that is not registered may start without the mesh, and joins later.

@@ -201,20 +201,20 @@ pub async fn serve(metrics: Arc<Metrics>, socket: TcpListener, stop: Cancellatio
 }
 
 /// A connection whose bytes are counted.
-pub(crate) struct Counted<'a, S> {
+pub(crate) struct CountedStream<'a, S> {
     stream: &'a mut S,
     counters: &'a Counters,
     /// Bytes of this connection: read, and written.
     bytes: &'a [AtomicU64; 2],
 }
 
-impl<'a, S> Counted<'a, S> {
+impl<'a, S> CountedStream<'a, S> {
     pub(crate) fn new(stream: &'a mut S, counters: &'a Counters, bytes: &'a [AtomicU64; 2]) -> Self {
         Self { stream, counters, bytes }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Counted<'_, S> {
+impl<S: AsyncRead + Unpin> AsyncRead for CountedStream<'_, S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -229,7 +229,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Counted<'_, S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<'_, S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for CountedStream<'_, S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut *self.stream).poll_write(context, bytes);
         if let Poll::Ready(Ok(count)) = &polled {

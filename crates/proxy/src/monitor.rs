@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::access_log::{AccessLog, Entry};
 use crate::identity::Refusal;
-use crate::metrics::{Counted, Counters, Metrics, Open, Purpose};
+use crate::metrics::{CountedStream, Counters, Metrics, Open, Purpose};
 use crate::tunnel::copy;
 
 /// Metrics and access log of a listener. Cloning shares them.
@@ -113,7 +113,7 @@ impl Record {
         caller: &mut (impl AsyncRead + AsyncWrite + Unpin),
         destination: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ) -> io::Result<(u64, u64)> {
-        copy(&mut Counted::new(caller, &self.monitor.counters, &self.bytes), destination).await
+        copy(&mut CountedStream::new(caller, &self.monitor.counters, &self.bytes), destination).await
     }
 }
 

@@ -156,7 +156,7 @@ impl SelfRegistration {
     }
 
     /// Registers the proxy now and regularly. Never ends.
-    pub async fn keep(&self) {
+    pub async fn maintain(&self) {
         let mut failures = 0;
         loop {
             let sent = self.client.send(Method::Put, "/v1/agent/service/register", self.body.clone()).await;

@@ -17,7 +17,7 @@ use super::node::RaftNode;
 
 /// Time of a server's last health change.
 #[derive(Clone, Copy, Debug)]
-pub struct Since {
+pub struct HealthChange {
     is_healthy: bool,
     /// Monotonic time, for the membership rules.
     pub at: Instant,
@@ -26,12 +26,12 @@ pub struct Since {
 }
 
 /// The leader's record of each server's health. It is reset when the leader changes.
-pub(super) type Memory = Arc<Mutex<(u64, BTreeMap<ServerId, Since>)>>;
+pub(super) type HealthHistory = Arc<Mutex<(u64, BTreeMap<ServerId, HealthChange>)>>;
 
 impl RaftNode {
     /// Checks all servers. `StableSince` is only correct if this is called regularly.
     #[must_use]
-    pub fn look(&self, config: &AutopilotConfig) -> Vec<(ServerHealth, Since)> {
+    pub fn check_health(&self, config: &AutopilotConfig) -> Vec<(ServerHealth, HealthChange)> {
         let metrics = self.metrics();
         let own = self.id();
         let servers = self.directory.servers();
@@ -55,7 +55,7 @@ impl RaftNode {
             let is_healthy = is_alive
                 && contact.is_some_and(|contact| contact <= config.last_contact_threshold)
                 && last.saturating_sub(index) <= config.max_trailing_logs;
-            let now = Since { is_healthy, at: Instant::now(), time: SystemTime::now() };
+            let now = HealthChange { is_healthy, at: Instant::now(), time: SystemTime::now() };
             let since = memory.1.entry(member.id.clone()).or_insert(now);
             if since.is_healthy != is_healthy {
                 *since = now;
@@ -82,7 +82,7 @@ impl RaftNode {
     /// Returns the health of all servers.
     #[must_use]
     pub fn autopilot_health(&self, config: &AutopilotConfig) -> AutopilotHealth {
-        let servers: Vec<ServerHealth> = self.look(config).into_iter().map(|(health, _)| health).collect();
+        let servers: Vec<ServerHealth> = self.check_health(config).into_iter().map(|(health, _)| health).collect();
         AutopilotHealth {
             healthy: !servers.is_empty() && servers.iter().all(|server| server.healthy),
             failure_tolerance: tolerance(&servers),
@@ -98,7 +98,7 @@ impl RaftNode {
         config: &AutopilotConfig,
         metas: &BTreeMap<ServerId, BTreeMap<String, String>>,
     ) -> AutopilotState {
-        let looked: Vec<ServerHealth> = self.look(config).into_iter().map(|(health, _)| health).collect();
+        let looked: Vec<ServerHealth> = self.check_health(config).into_iter().map(|(health, _)| health).collect();
         let known = self.directory.servers();
         let is_replica = |id: &ServerId| known.iter().any(|server| server.id == *id && server.is_non_voter);
         let voters = looked.iter().filter(|server| server.voter);

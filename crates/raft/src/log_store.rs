@@ -42,7 +42,7 @@ fn tail_bytes_max() -> usize {
 }
 
 #[derive(Default)]
-struct Memory {
+struct LogIndex {
     marks: Marks,
     last: Option<LogId>,
     /// Most recent entries, without gaps.
@@ -55,7 +55,7 @@ struct Memory {
     keeps_all: bool,
 }
 
-impl Memory {
+impl LogIndex {
     fn tail_first(&self) -> u64 {
         self.last.next_index() - self.tail.len() as u64
     }
@@ -140,7 +140,7 @@ enum Job {
 /// Raft log store. Clones share it.
 #[derive(Clone)]
 pub struct LogStore {
-    memory: Arc<Mutex<Memory>>,
+    memory: Arc<Mutex<LogIndex>>,
     disk: Option<Disk>,
 }
 
@@ -150,7 +150,7 @@ struct Disk {
     jobs: mpsc::Sender<Job>,
 }
 
-fn lock(memory: &Mutex<Memory>) -> std::sync::MutexGuard<'_, Memory> {
+fn lock(memory: &Mutex<LogIndex>) -> std::sync::MutexGuard<'_, LogIndex> {
     memory.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -162,7 +162,7 @@ impl LogStore {
     /// Creates a log that is only kept in memory.
     #[must_use]
     pub fn in_memory() -> Self {
-        let memory = Memory { keeps_all: true, ..Memory::default() };
+        let memory = LogIndex { keeps_all: true, ..LogIndex::default() };
         Self { memory: Arc::new(Mutex::new(memory)), disk: None }
     }
 
@@ -175,7 +175,7 @@ impl LogStore {
         let (writer, found) = Writer::open(folder.clone(), tail_bytes_max())?;
         let positions_first = found.marks.first();
         let tail_bytes = found.tail.iter().map(entry_size).sum();
-        let memory = Memory {
+        let memory = LogIndex {
             marks: found.marks,
             last: found.last,
             tail: found.tail,
@@ -383,7 +383,7 @@ enum Waiter {
 }
 
 impl Waiter {
-    fn tell(self, result: Result<(), &WalError>) {
+    fn notify(self, result: Result<(), &WalError>) {
         let result = result.map_err(|error| io::Error::other(error.to_string()));
         match self {
             Self::Append(callback) => callback.io_completed(result),
@@ -401,7 +401,7 @@ const BATCH_JOBS: usize = 4096;
 struct LogWriter {
     writer: Writer,
     queue: mpsc::Receiver<Job>,
-    memory: Arc<Mutex<Memory>>,
+    memory: Arc<Mutex<LogIndex>>,
     positions: Vec<(u64, Position)>,
     waiters: Vec<Waiter>,
 }
@@ -459,7 +459,7 @@ impl LogWriter {
             memory.evict();
         }
         for waiter in waiters.drain(..) {
-            waiter.tell(result.as_ref().copied());
+            waiter.notify(result.as_ref().copied());
         }
         if let Err(error) = result {
             tracing::error!(%error, "the Raft log has stopped; this server must be restarted");

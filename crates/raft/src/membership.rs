@@ -203,7 +203,7 @@ fn dead_member(
 
 /// Bootstrap action of a server without a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Beginning {
+pub enum BootstrapAction {
     /// Wait for more information from gossip.
     Wait,
     /// Wait and log a warning about an incorrect setting.
@@ -214,13 +214,13 @@ pub enum Beginning {
 
 /// Returns the bootstrap action of this server. `expect` is its own setting: 1 for `-bootstrap`, 0 for none.
 #[must_use]
-pub fn beginning(own: &ServerId, expect: u32, servers: &[KnownServer]) -> Beginning {
+pub fn bootstrap_action(own: &ServerId, expect: u32, servers: &[KnownServer]) -> BootstrapAction {
     if expect == 0 {
-        return Beginning::Wait;
+        return BootstrapAction::Wait;
     }
     let alive: Vec<&KnownServer> = servers.iter().filter(|server| server.status == MemberStatus::Alive).collect();
     if let Some(other) = alive.iter().find(|server| server.expect != 0 && server.expect != expect) {
-        return Beginning::Warn(format!(
+        return BootstrapAction::Warn(format!(
             "server {} expects {} servers and this one {expect}: set the same -bootstrap-expect on all",
             other.name, other.expect
         ));
@@ -229,7 +229,7 @@ pub fn beginning(own: &ServerId, expect: u32, servers: &[KnownServer]) -> Beginn
     if !ids.contains(&own) {
         // Gossip does not contain this server yet.
         if expect > 1 {
-            return Beginning::Wait;
+            return BootstrapAction::Wait;
         }
         ids.push(own);
     }
@@ -237,9 +237,9 @@ pub fn beginning(own: &ServerId, expect: u32, servers: &[KnownServer]) -> Beginn
     ids.dedup();
     ids.truncate(expect as usize);
     if ids.len() < expect as usize || ids.first() != Some(&own) {
-        return Beginning::Wait;
+        return BootstrapAction::Wait;
     }
-    Beginning::Offer(ids.into_iter().cloned().collect())
+    BootstrapAction::Offer(ids.into_iter().cloned().collect())
 }
 
 impl RaftNode {
@@ -418,17 +418,17 @@ mod tests {
     fn the_server_with_the_smallest_id_bootstraps() {
         let now = Instant::now() + DAY;
         let alive = |ids: &[&str]| -> Vec<_> { ids.iter().map(|id| known(id, Alive, DAY, now)).collect() };
-        assert_eq!(beginning(&"a".into(), 3, &alive(&["a", "b"])), Beginning::Wait);
-        let offer = Beginning::Offer(vec!["a".into(), "b".into(), "c".into()]);
-        assert_eq!(beginning(&"a".into(), 3, &alive(&["c", "b", "a", "d"])), offer);
-        assert_eq!(beginning(&"b".into(), 3, &alive(&["a", "b", "c"])), Beginning::Wait);
-        assert_eq!(beginning(&"a".into(), 0, &alive(&["a", "b", "c"])), Beginning::Wait);
-        assert_eq!(beginning(&"a".into(), 1, &[]), Beginning::Offer(vec!["a".into()]));
+        assert_eq!(bootstrap_action(&"a".into(), 3, &alive(&["a", "b"])), BootstrapAction::Wait);
+        let offer = BootstrapAction::Offer(vec!["a".into(), "b".into(), "c".into()]);
+        assert_eq!(bootstrap_action(&"a".into(), 3, &alive(&["c", "b", "a", "d"])), offer);
+        assert_eq!(bootstrap_action(&"b".into(), 3, &alive(&["a", "b", "c"])), BootstrapAction::Wait);
+        assert_eq!(bootstrap_action(&"a".into(), 0, &alive(&["a", "b", "c"])), BootstrapAction::Wait);
+        assert_eq!(bootstrap_action(&"a".into(), 1, &[]), BootstrapAction::Offer(vec!["a".into()]));
         let mut mixed = alive(&["a", "b", "c"]);
         mixed[2].expect = 5;
-        assert!(matches!(beginning(&"a".into(), 3, &mixed), Beginning::Warn(_)));
+        assert!(matches!(bootstrap_action(&"a".into(), 3, &mixed), BootstrapAction::Warn(_)));
         let mut failed = alive(&["a", "b", "c"]);
         failed[1].status = Failed;
-        assert_eq!(beginning(&"a".into(), 3, &failed), Beginning::Wait);
+        assert_eq!(bootstrap_action(&"a".into(), 3, &failed), BootstrapAction::Wait);
     }
 }

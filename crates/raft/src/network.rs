@@ -128,9 +128,13 @@ impl Client {
         }
     }
 
-    async fn append(&self, request: AppendEntriesRequest<TypeConfig>, limit: Duration) -> (Ends, RpcResult<Answer>) {
+    async fn append(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+        limit: Duration,
+    ) -> (AppendRange, RpcResult<Answer>) {
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-        let ends = Ends { prev: request.prev_log_id, last };
+        let ends = AppendRange { prev: request.prev_log_id, last };
         let started = Instant::now();
         let answer = self.call_on(self.lane, Method::Append, put_append(&request), limit).await;
         if answer.is_ok() {
@@ -143,7 +147,7 @@ impl Client {
 type Answer = AppendEntriesResponse<TypeConfig>;
 
 /// Log range of an append request.
-struct Ends {
+struct AppendRange {
     prev: Option<LogId>,
     last: Option<LogId>,
 }

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use uuid::Uuid;
 
-use super::health::Memory;
+use super::health::HealthHistory;
 use super::inbound::{Inbound, LastContact};
 use super::lease::Lease;
 use super::lock::DataDirLock;
@@ -109,7 +109,7 @@ pub struct RaftNode {
     leadership: watch::Receiver<LeaderState>,
     removals: Removals,
     lease: Arc<Lease>,
-    pub(super) memory: Memory,
+    pub(super) memory: HealthHistory,
     pub(super) restoring: Restoring,
     pub(super) restored: Arc<tokio::sync::Notify>,
     /// Released when the log is closed, not when the last clone is dropped.
@@ -130,9 +130,9 @@ impl RaftNode {
         let folder = settings.data_dir.as_ref().map(|folder| folder.join("raft"));
         let lock = settings.data_dir.as_deref().map(DataDirLock::take).transpose().map_err(StartError::DataDir)?;
         if let Some(data_dir) = &settings.data_dir {
-            super::recover::obey_peers_file(data_dir, settings.id).await?;
+            super::recover::apply_peers_file(data_dir, settings.id).await?;
             if let Some(recovery) = &settings.recovery {
-                super::recover::obey_setting(data_dir, settings.id, recovery).await?;
+                super::recover::apply_setting(data_dir, settings.id, recovery).await?;
             }
         }
         let log = match &folder {
@@ -279,7 +279,7 @@ impl RaftNode {
     /// leader lease for default reads.
     #[must_use]
     pub fn is_ready_to_read(&self, consistency: Consistency) -> bool {
-        if fault_injection::has(fault_injection::Flaw::StaleRead) {
+        if fault_injection::has(fault_injection::InjectedBug::StaleRead) {
             return true;
         }
         consistency == Consistency::Stale || self.lease.holds(&self.raft.metrics().borrow_watched(), consistency)

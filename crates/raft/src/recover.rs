@@ -209,7 +209,7 @@ async fn recover_log(
 ///
 /// # Errors
 /// See [`RecoverError`]. The file is not deleted in this case.
-pub async fn obey_peers_file(data_dir: &Path, own: Uuid) -> Result<(), RecoverError> {
+pub async fn apply_peers_file(data_dir: &Path, own: Uuid) -> Result<(), RecoverError> {
     let path = data_dir.join("raft").join(PEERS_FILE);
     let Some(peers) = read_peers(&path)? else { return Ok(()) };
     tracing::info!(target: "agent::server", "found peers.json file, recovering Raft configuration...");
@@ -225,7 +225,7 @@ pub async fn obey_peers_file(data_dir: &Path, own: Uuid) -> Result<(), RecoverEr
 ///
 /// # Errors
 /// See [`RecoverError`].
-pub async fn obey_setting(data_dir: &Path, own: Uuid, recovery: &RaftRecovery) -> Result<(), RecoverError> {
+pub async fn apply_setting(data_dir: &Path, own: Uuid, recovery: &RaftRecovery) -> Result<(), RecoverError> {
     let marker = data_dir.join("raft").join(OBEYED_FILE);
     let own_text = own.to_string();
     let is_obeyed = std::fs::read_to_string(&marker).is_ok_and(|name| name == recovery.id);

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use archive::{Facts, Server};
+use archive::{Server, SnapshotInfo};
 use bytes::Bytes;
 use server::request::{ErrorKind, RequestError};
 use state::{Command, Outcome, RestoreChange, RestoreStep};
@@ -33,7 +33,7 @@ const SPARE_BYTES: u64 = 64 * 1024 * 1024;
 impl RaftNode {
     /// Returns the metadata for a new snapshot archive.
     #[must_use]
-    pub fn archive_facts(&self) -> Facts {
+    pub fn archive_facts(&self) -> SnapshotInfo {
         let configuration = self.configuration();
         let server = |server: &model::RaftServer| Server {
             suffrage: u64::from(!server.voter),
@@ -41,7 +41,7 @@ impl RaftNode {
             address: server.address.clone(),
         };
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        Facts {
+        SnapshotInfo {
             term: self.metrics().last_applied.map_or(0, |id| id.leader_id.term),
             servers: configuration.servers.iter().map(server).collect(),
             configuration_index: configuration.index,

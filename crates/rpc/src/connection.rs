@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::frame::{Frame, FrameError, Greeting, Kind, WELCOME_BYTES, Welcome};
+use super::frame::{Frame, FrameError, HandshakeRequest, HandshakeResponse, Kind, WELCOME_BYTES};
 use super::limits;
 use super::wire::{Reader, Wire, Writer};
 use crate::tls::{Dial, reason};
@@ -98,7 +98,7 @@ impl Connection {
     ///
     /// # Errors
     /// Returns [`CallError::NotSent`] with the address and the cause.
-    pub async fn open(address: SocketAddr, greeting: Greeting, dial: Dial) -> Result<Self, CallError> {
+    pub async fn open(address: SocketAddr, greeting: HandshakeRequest, dial: Dial) -> Result<Self, CallError> {
         let not_sent = |cause: String| CallError::NotSent(format!("cannot reach the server at {address}: {cause}"));
         let stream = match timeout(limits::CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => stream,
@@ -124,20 +124,22 @@ impl Connection {
             Ok(Err(cause)) => return Err(not_sent(cause)),
             Err(_) => return Err(not_sent("no response to the handshake".to_owned())),
         };
-        match Welcome::decode(answer) {
-            Ok(Welcome::Yes) => Ok(Self::run(wire)),
-            Ok(Welcome::WrongServer) => Err(not_sent("another server has this address now".to_owned())),
-            Ok(Welcome::WrongVersion) => Err(not_sent("it uses another version of the protocol".to_owned())),
-            Ok(Welcome::Full) => Err(not_sent("it has too many connections".to_owned())),
-            Ok(Welcome::WantsTls) => Err(not_sent("it only accepts TLS; set verify_outgoing and ca_file".to_owned())),
-            Ok(Welcome::NotAServer) => {
+        match HandshakeResponse::decode(answer) {
+            Ok(HandshakeResponse::Yes) => Ok(Self::run(wire)),
+            Ok(HandshakeResponse::WrongServer) => Err(not_sent("another server has this address now".to_owned())),
+            Ok(HandshakeResponse::WrongVersion) => Err(not_sent("it uses another version of the protocol".to_owned())),
+            Ok(HandshakeResponse::Full) => Err(not_sent("it has too many connections".to_owned())),
+            Ok(HandshakeResponse::WantsTls) => {
+                Err(not_sent("it only accepts TLS; set verify_outgoing and ca_file".to_owned()))
+            }
+            Ok(HandshakeResponse::NotAServer) => {
                 Err(not_sent("it requires a server certificate, which this agent does not have".to_owned()))
             }
-            Ok(Welcome::WantsCertificate) => {
+            Ok(HandshakeResponse::WantsCertificate) => {
                 let text = "it wants a certificate: give this agent a cert_file and a key_file, or auto_encrypt.tls";
                 Err(not_sent(text.to_owned()))
             }
-            Ok(Welcome::NoIntroductions) => {
+            Ok(HandshakeResponse::NoIntroductions) => {
                 let text = "it issues no certificates; set auto_encrypt.allow_tls or auto_config.authorization there";
                 Err(not_sent(text.to_owned()))
             }

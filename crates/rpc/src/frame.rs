@@ -1,7 +1,7 @@
 //! Encoding of the greeting and of frames.
 //!
 //! The client's greeting consists of the protocol byte, the version, the lane, a zero byte, and the 16 bytes of the
-//! expected server ID (zeros for any server). The server responds with the protocol byte, [`Welcome`] and two zero
+//! expected server ID (zeros for any server). The server responds with the protocol byte, [`HandshakeResponse`] and two zero
 //! bytes. A frame consists of the length of the rest (u32), the kind (u8), the method (u8), the call number (u64) and
 //! the payload. All numbers are little-endian.
 
@@ -56,7 +56,7 @@ impl Lane {
 
 /// Greeting of the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Greeting {
+pub struct HandshakeRequest {
     /// Purpose of the connection.
     pub lane: Lane,
     /// ID of the expected server, because its address may have been reassigned. `None` accepts any server.
@@ -65,7 +65,7 @@ pub struct Greeting {
 
 /// Response to a greeting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Welcome {
+pub enum HandshakeResponse {
     /// The connection is accepted.
     Yes,
     /// The server has another ID than expected.
@@ -84,9 +84,11 @@ pub enum Welcome {
     NoIntroductions,
 }
 
-impl Welcome {
+impl HandshakeResponse {
     fn from_byte(byte: u8) -> Option<Self> {
-        use Welcome::{Full, NoIntroductions, NotAServer, WantsCertificate, WantsTls, WrongServer, WrongVersion, Yes};
+        use HandshakeResponse::{
+            Full, NoIntroductions, NotAServer, WantsCertificate, WantsTls, WrongServer, WrongVersion, Yes,
+        };
         [Yes, WrongServer, WrongVersion, Full, NotAServer, WantsTls, WantsCertificate, NoIntroductions]
             .into_iter()
             .find(|it| *it as u8 == byte)
@@ -104,13 +106,13 @@ impl Welcome {
     /// Returns an error if the bytes are not a valid response.
     pub fn decode(bytes: [u8; WELCOME_BYTES]) -> Result<Self, FrameError> {
         match bytes {
-            [PROTOCOL_BYTE, code, ..] => Self::from_byte(code).ok_or(FrameError::Greeting),
-            _ => Err(FrameError::Greeting),
+            [PROTOCOL_BYTE, code, ..] => Self::from_byte(code).ok_or(FrameError::Handshake),
+            _ => Err(FrameError::Handshake),
         }
     }
 }
 
-impl Greeting {
+impl HandshakeRequest {
     /// Encodes the greeting.
     #[must_use]
     pub fn encode(self) -> [u8; GREETING_BYTES] {
@@ -128,7 +130,7 @@ impl Greeting {
         if bytes[0] != VERSION {
             return Err(FrameError::Version(bytes[0]));
         }
-        let lane = Lane::from_byte(bytes[1]).ok_or(FrameError::Greeting)?;
+        let lane = Lane::from_byte(bytes[1]).ok_or(FrameError::Handshake)?;
         let mut id = [0; 16];
         id.copy_from_slice(&bytes[3..]);
         let id = Uuid::from_bytes(id);
@@ -141,7 +143,7 @@ impl Greeting {
 pub enum FrameError {
     /// Invalid greeting.
     #[error("the peer did not send a valid greeting")]
-    Greeting,
+    Handshake,
     /// Unsupported version.
     #[error("the peer uses version {0} of the protocol, this agent uses {VERSION}")]
     Version(u8),
@@ -227,14 +229,14 @@ mod tests {
     #[test]
     fn greeting_round_trips() {
         for server in [None, Some(Uuid::from_u128(7))] {
-            let greeting = Greeting { lane: Lane::Snapshots, server };
+            let greeting = HandshakeRequest { lane: Lane::Snapshots, server };
             let bytes = greeting.encode();
             assert_eq!(bytes[0], PROTOCOL_BYTE);
             let rest: [u8; GREETING_BYTES - 1] = bytes[1..].try_into().unwrap();
-            assert_eq!(Greeting::decode_after_first(rest), Ok(greeting));
+            assert_eq!(HandshakeRequest::decode_after_first(rest), Ok(greeting));
         }
-        assert_eq!(Welcome::decode(Welcome::Full.encode()), Ok(Welcome::Full));
-        assert_eq!(Welcome::decode(*b"HTTP"), Err(FrameError::Greeting));
+        assert_eq!(HandshakeResponse::decode(HandshakeResponse::Full.encode()), Ok(HandshakeResponse::Full));
+        assert_eq!(HandshakeResponse::decode(*b"HTTP"), Err(FrameError::Handshake));
     }
 
     #[test]

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::connection::{read_frame, tune, write_frames};
-use super::frame::{Frame, GREETING_BYTES, Greeting, Kind, Lane, PROTOCOL_BYTE, Welcome};
+use super::frame::{Frame, GREETING_BYTES, HandshakeRequest, HandshakeResponse, Kind, Lane, PROTOCOL_BYTE};
 use super::limits;
 use super::wire::Wire;
 use crate::tls::AgentTls;
@@ -90,12 +90,12 @@ struct Shared<H> {
 }
 
 /// Permit for one connection, released when dropped.
-struct Place<H> {
+struct ConnectionPermit<H> {
     shared: Arc<Shared<H>>,
     address: IpAddr,
 }
 
-impl<H> Place<H> {
+impl<H> ConnectionPermit<H> {
     fn take(shared: &Arc<Shared<H>>, address: IpAddr) -> Option<Self> {
         let mut counts = shared.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let of_address = counts.by_address.get(&address).copied().unwrap_or(0);
@@ -109,7 +109,7 @@ impl<H> Place<H> {
     }
 }
 
-impl<H> Drop for Place<H> {
+impl<H> Drop for ConnectionPermit<H> {
     fn drop(&mut self) {
         let mut counts = self.shared.counts.lock().unwrap_or_else(PoisonError::into_inner);
         counts.total -= 1;
@@ -186,12 +186,12 @@ async fn accept<H: Handler>(listener: TcpListener, shared: Arc<Shared<H>>) {
 
 async fn serve<H: Handler>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shared<H>>) -> io::Result<()> {
     tune(&stream)?;
-    let Some(_place) = Place::take(&shared, peer.ip()) else {
+    let Some(_place) = ConnectionPermit::take(&shared, peer.ip()) else {
         tracing::warn!(%peer, "refused a server RPC connection: too many connections");
         return refuse(stream, &shared).await;
     };
     // Boxed, so that the connection does not hold the memory of the handshake state.
-    let met = timeout(shared.admission.handshake_timeout, Box::pin(meet(stream, peer, &shared)));
+    let met = timeout(shared.admission.handshake_timeout, Box::pin(handshake(stream, peer, &shared)));
     let met = tokio::select! {
         met = met => met.map_err(|_| io::Error::other("timed out waiting for the greeting"))??,
         () = shared.closed.cancelled() => return Ok(()),
@@ -214,7 +214,7 @@ async fn refuse<H>(mut stream: TcpStream, shared: &Shared<H>) -> io::Result<()> 
         // Closing the socket with unread data would reset the connection and discard the response.
         stream.read_exact(&mut greeting).await?;
         if greeting[0] == PROTOCOL_BYTE {
-            stream.write_all(&Welcome::Full.encode()).await?;
+            stream.write_all(&HandshakeResponse::Full.encode()).await?;
         }
         io::Result::Ok(())
     };
@@ -223,7 +223,11 @@ async fn refuse<H>(mut stream: TcpStream, shared: &Shared<H>) -> io::Result<()> 
 
 /// Handles the TLS handshake and the greeting. Returns the lane and whether the caller can send server-only requests,
 /// or `None` if the connection is rejected.
-async fn meet<H>(stream: TcpStream, peer: SocketAddr, shared: &Shared<H>) -> io::Result<Option<(Wire, Lane, bool)>> {
+async fn handshake<H>(
+    stream: TcpStream,
+    peer: SocketAddr,
+    shared: &Shared<H>,
+) -> io::Result<Option<(Wire, Lane, bool)>> {
     if matches!(stream.peek(&mut [0]).await, Ok(0) | Err(_)) {
         // TCP health check that only tests whether the port is open.
         return Ok(None);
@@ -243,23 +247,23 @@ async fn meet<H>(stream: TcpStream, peer: SocketAddr, shared: &Shared<H>) -> io:
     let mut rest = [0; GREETING_BYTES - 1];
     wire.reader.read_exact(&mut rest).await?;
     let may_serve = shared.admission.tls.check_server(&caller);
-    let (welcome, lane) = match Greeting::decode_after_first(rest) {
+    let (welcome, lane) = match HandshakeRequest::decode_after_first(rest) {
         Err(error) => {
             tracing::info!(%peer, %error, "refused a server RPC connection");
-            (Welcome::WrongVersion, None)
+            (HandshakeResponse::WrongVersion, None)
         }
-        Ok(greeting) if greeting.server.is_some_and(|id| id != shared.server) => (Welcome::WrongServer, None),
+        Ok(greeting) if greeting.server.is_some_and(|id| id != shared.server) => (HandshakeResponse::WrongServer, None),
         Ok(greeting) => {
             let tls = &shared.admission.tls;
             let (checked, refusal) = match greeting.lane {
-                Lane::Introductions => (tls.check_without_client_cert(&caller), Welcome::NoIntroductions),
-                Lane::Requests | Lane::Probes => (tls.check_known(&caller), Welcome::WantsCertificate),
+                Lane::Introductions => (tls.check_without_client_cert(&caller), HandshakeResponse::NoIntroductions),
+                Lane::Requests | Lane::Probes => (tls.check_known(&caller), HandshakeResponse::WantsCertificate),
                 Lane::Entries | Lane::Heartbeats | Lane::Snapshots => {
-                    (tls.check_known(&caller).and_then(|()| may_serve.clone()), Welcome::NotAServer)
+                    (tls.check_known(&caller).and_then(|()| may_serve.clone()), HandshakeResponse::NotAServer)
                 }
             };
             match checked {
-                Ok(()) => (Welcome::Yes, Some(greeting.lane)),
+                Ok(()) => (HandshakeResponse::Yes, Some(greeting.lane)),
                 Err(cause) => {
                     tracing::warn!(%peer, %cause, lane = ?greeting.lane, "refused a server RPC connection");
                     (refusal, None)

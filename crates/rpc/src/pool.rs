@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 use super::connection::{CallError, Connection};
-use super::frame::{Greeting, Lane};
+use super::frame::{HandshakeRequest, Lane};
 use crate::tls::AgentTls;
 
 type Slot = Arc<tokio::sync::Mutex<Option<Connection>>>;
@@ -100,7 +100,8 @@ impl ConnectionPool {
         let takes_tls = self.take_tls.lock().unwrap_or_else(PoisonError::into_inner).contains(&target.address);
         let opened = match self.tls.dial(takes_tls, self.datacenter.as_deref()) {
             Ok(dial) => {
-                Connection::open(target.address, Greeting { lane: target.lane, server: target.server }, dial).await
+                Connection::open(target.address, HandshakeRequest { lane: target.lane, server: target.server }, dial)
+                    .await
             }
             Err(cause) => Err(CallError::NotSent(cause)),
         };

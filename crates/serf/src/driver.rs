@@ -33,7 +33,7 @@ pub(super) async fn run(
     }
     let mut tasks = JoinSet::new();
     tasks.spawn(streams::accept(shared.clone(), tcp));
-    let keeper = snapshot.map(|path| tokio::spawn(known_peers::keep(shared.clone(), path, rejoins)));
+    let keeper = snapshot.map(|path| tokio::spawn(known_peers::persist(shared.clone(), path, rejoins)));
     let mut buffer = vec![0; DATAGRAM_MAX];
     while !shared.stop.is_cancelled() {
         let (outputs, next) = shared.turn();

@@ -50,19 +50,19 @@ pub struct KeyReport {
 
 /// Wire format of a report between servers, which includes the error.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Told {
+pub struct WireReport {
     report: KeyReport,
     error: Option<String>,
 }
 
-impl From<KeyReport> for Told {
+impl From<KeyReport> for WireReport {
     fn from(report: KeyReport) -> Self {
         Self { error: report.error.clone(), report }
     }
 }
 
-impl From<Told> for KeyReport {
-    fn from(told: Told) -> Self {
+impl From<WireReport> for KeyReport {
+    fn from(told: WireReport) -> Self {
         Self { error: told.error, ..told.report }
     }
 }

@@ -38,7 +38,7 @@ pub(super) async fn read(path: &Path) -> Vec<SocketAddr> {
 /// Updates the file when members change, until the pool stops. The first members are written immediately, because a
 /// node that is killed shortly after joining has no other way to rejoin. Runs in a separate task, so that gossip never
 /// waits for the disk.
-pub(super) async fn keep(shared: Arc<Shared>, path: PathBuf, rejoins: bool) {
+pub(super) async fn persist(shared: Arc<Shared>, path: PathBuf, rejoins: bool) {
     let mut events = shared.events.subscribe();
     let mut written = Arc::default();
     loop {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use gossip::Tally;
+use gossip::Statistics;
 use telemetry::{Counter, Timer};
 
 /// Number of bytes sent in datagrams.
@@ -28,7 +28,7 @@ pub(super) fn round(started: Instant) {
 }
 
 /// Records the statistics of the protocol.
-pub(super) fn tell(tally: &Tally) {
+pub(super) fn record(tally: &Statistics) {
     ALIVE.add(tally.alive);
     SUSPECT.add(tally.suspect);
     DEAD.add(tally.dead);

@@ -187,7 +187,7 @@ impl Shared {
         if is_due {
             metrics::round(started);
         }
-        metrics::tell(&tally);
+        metrics::record(&tally);
         (outbox, next)
     }
 

@@ -8,7 +8,7 @@ use server::request::{Consistency, ErrorKind, RequestError, Response};
 use state::{AclCommand, Command, View};
 use uuid::Uuid;
 
-use crate::login::Found;
+use crate::login::LoginResult;
 use crate::server::{Attempt, Server};
 
 /// Validated request.
@@ -112,8 +112,8 @@ impl Server {
         let secret = secret.ok_or_else(RequestError::no_leader)?;
         let seconds = i64::try_from(context.now.0 / 1_000_000_000).unwrap_or(i64::MAX);
         match self.logins.find(&method, login, &secret, seconds).await? {
-            Found::Answer(shown) => Ok(Ready::Answer(shown)),
-            Found::Identity(identity, meta) => {
+            LoginResult::Answer(shown) => Ok(Ready::Answer(shown)),
+            LoginResult::Identity(identity, meta) => {
                 let view = self.raft.reader().load();
                 let (command, subject) = acl::login::token(&view, &method, &identity, &meta, context)?;
                 Ok(Ready::Propose(command, subject))

@@ -11,7 +11,7 @@ use config::Config;
 use connect_ca::{CaError, Identity, IssuedCertificate, SigningRequest};
 use model::{AclAuthMethod, AclToken, Json, MemberStatus, NodeIdentity, Token, format_duration};
 use rpc::auto_config::{AutoConfigRequest, AutoConfigResponse, TrustInfo};
-use rpc::tls::{AgentTls, Given};
+use rpc::tls::{AgentTls, RuntimeCertificates};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde_json::json;
@@ -20,7 +20,7 @@ use server::acl::login::{AgentName, Assertions, Method};
 use server::acl::{AclWrite, Login};
 use server::request::{Action, Cluster, ErrorKind, Request, RequestError, Response, Write};
 
-use crate::login::Found;
+use crate::login::LoginResult;
 use crate::server::Server;
 
 /// Delay before retrying a failed request for the CA roots.
@@ -176,8 +176,8 @@ impl Server {
         let login = Login::Bearer { auth_method: method.name.clone(), bearer: jwt, meta: Default::default() };
         let seconds = i64::try_from(now().0 / 1_000_000_000).unwrap_or(i64::MAX);
         match self.logins().find(method, &login, &Token::default(), seconds).await {
-            Ok(Found::Identity(identity, _)) => assertions.check(&identity, name).map_err(denied),
-            Ok(Found::Answer(_)) => Err(denied("the JWT does not identify its subject")),
+            Ok(LoginResult::Identity(identity, _)) => assertions.check(&identity, name).map_err(denied),
+            Ok(LoginResult::Answer(_)) => Err(denied("the JWT does not identify its subject")),
             Err(error) => Err(denied(format_args!("failed JWT authorization: {error}"))),
         }
     }
@@ -240,8 +240,10 @@ pub async fn follow_roots(tls: Arc<AgentTls>, backend: Backend) {
             Ok(known) => {
                 index = known.index;
                 let read = |pem: &String| CertificateDer::from_pem_slice(pem.as_bytes()).ok();
-                let given =
-                    Given { of_agents: known.certificates.iter().filter_map(read).collect(), ..Given::default() };
+                let given = RuntimeCertificates {
+                    of_agents: known.certificates.iter().filter_map(read).collect(),
+                    ..RuntimeCertificates::default()
+                };
                 if let Err(error) = tls.give(given) {
                     tracing::error!(
                         target: "agent::tls", %error,

@@ -120,7 +120,7 @@ impl RemoteDatacenter {
     }
 
     /// Checks all servers, and keeps a connection to the best one open.
-    async fn look(&self) {
+    async fn check_servers(&self) {
         let servers: Vec<KnownServer> = self.with_state(|state| {
             let present = state.servers.iter().filter(|it| it.server.status != MemberStatus::Left);
             present.map(|it| it.server.clone()).collect()
@@ -185,7 +185,7 @@ impl Datacenters {
     async fn probe(&self) {
         loop {
             let areas: Vec<Arc<RemoteDatacenter>> = self.with_areas(|areas| areas.values().cloned().collect());
-            futures::future::join_all(areas.iter().map(|area| area.look())).await;
+            futures::future::join_all(areas.iter().map(|area| area.check_servers())).await;
             sleep(limits::PROBE_INTERVAL).await;
         }
     }

@@ -38,7 +38,7 @@ impl Server {
     ) -> Result<Response, RequestError> {
         let report = keyring::run(self.pool_of_members()?, operation, key, relay_factor).await;
         let report = KeyReport { datacenter: self.datacenter.clone(), ..report };
-        let json = serde_json::to_vec(&keyring::Told::from(report));
+        let json = serde_json::to_vec(&keyring::WireReport::from(report));
         json.map(|json| Response::Json(json.into()))
             .map_err(|error| RequestError::new(ErrorKind::Failed, error.to_string()))
     }

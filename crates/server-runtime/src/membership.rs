@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{MemberStatus, ServerId};
-use raft::membership::{Beginning, Member, Rules, Step, beginning, next_step};
+use raft::membership::{BootstrapAction, Member, Rules, Step, bootstrap_action, next_step};
 use raft::node::{NewServer, ProposeError, RaftNode};
 use rpc::directory::{Directory, KnownServer};
 use rpc::frame::Lane;
@@ -21,7 +21,7 @@ use uuid::Uuid;
 use crate::server::Server;
 
 /// Interval of checks without events, in which learners become stable and dead servers are removed.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Delay after an offer that was not accepted by all servers, and after a failed step.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -96,38 +96,38 @@ impl MembershipManager {
 
     /// Runs until Raft stops or the future is dropped.
     pub async fn run(&self) {
-        self.begin().await;
-        self.keep().await;
+        self.wait_for_cluster().await;
+        self.maintain().await;
     }
 
     /// Waits until this server belongs to a cluster, and bootstraps one if this is its task.
-    async fn begin(&self) {
+    async fn wait_for_cluster(&self) {
         let mut changes = self.directory.changes();
         let mut leadership = self.raft.leadership();
         let mut warned = String::new();
         while !matches!(self.raft.is_initialized().await, Ok(true) | Err(_)) {
             changes.mark_unchanged();
-            match beginning(&self.raft.id(), self.expect, &self.directory.servers()) {
-                Beginning::Offer(servers) => {
+            match bootstrap_action(&self.raft.id(), self.expect, &self.directory.servers()) {
+                BootstrapAction::Offer(servers) => {
                     if self.offer(&servers).await {
                         return;
                     }
                     sleep(RETRY_PAUSE).await;
                     continue;
                 }
-                Beginning::Warn(text) => {
+                BootstrapAction::Warn(text) => {
                     if warned != text {
                         tracing::warn!(target: "agent::server", "{text}");
                         warned = text;
                     }
                 }
-                Beginning::Wait => {}
+                BootstrapAction::Wait => {}
             }
             // Another server may bootstrap the cluster, in which case this server learns of a leader.
             tokio::select! {
                 _ = changes.changed() => {}
                 _ = leadership.changed() => {}
-                () = sleep(LOOK_INTERVAL) => {}
+                () = sleep(CHECK_INTERVAL) => {}
             }
         }
     }
@@ -180,7 +180,7 @@ impl MembershipManager {
     }
 
     /// Maintains the members whenever this server is the leader.
-    async fn keep(&self) {
+    async fn maintain(&self) {
         let mut changes = self.directory.changes();
         let mut leadership = self.raft.leadership();
         loop {
@@ -200,7 +200,7 @@ impl MembershipManager {
                 changed = leadership.changed() => if changed.is_err() {
                     return;
                 },
-                () = sleep(LOOK_INTERVAL) => {}
+                () = sleep(CHECK_INTERVAL) => {}
             }
         }
     }
@@ -210,7 +210,7 @@ impl MembershipManager {
     fn rules_now(&self, servers: &mut [KnownServer]) -> Rules {
         let view = self.raft.reader().view();
         let config = server::endpoint::autopilot::config(&view);
-        for (health, since) in self.raft.look(&config) {
+        for (health, since) in self.raft.check_health(&config) {
             if let Some(server) = servers.iter_mut().find(|it| it.id == health.id && it.status == MemberStatus::Alive) {
                 server.since = server.since.max(since.at);
             }
@@ -240,7 +240,7 @@ impl MembershipManager {
             removals.retain(|_, removed| now.duration_since(*removed) < REJOIN_AFTER);
             removals.clone()
         };
-        servers.retain(|server| !is_going(server, &members, &removals));
+        servers.retain(|server| !is_leaving(server, &members, &removals));
         let rules = self.rules_now(&mut servers);
         let step = next_step(&rules, &self.raft.id(), &members, &servers, now)?;
         let done = match &step {
@@ -268,7 +268,7 @@ impl MembershipManager {
 }
 
 /// Returns whether a server was just removed and has not rejoined since. Such a server is about to leave.
-fn is_going(server: &KnownServer, members: &[Member], removals: &BTreeMap<Uuid, Instant>) -> bool {
+fn is_leaving(server: &KnownServer, members: &[Member], removals: &BTreeMap<Uuid, Instant>) -> bool {
     let removed = Uuid::parse_str(&server.id).ok().and_then(|id| removals.get(&id));
     removed.is_some_and(|removed| server.since <= *removed) && members.iter().all(|member| member.id != server.id)
 }
@@ -317,9 +317,9 @@ mod tests {
             since,
         };
         let removals = BTreeMap::from([(id, removed)]);
-        assert!(is_going(&server(removed), &[], &removals));
-        assert!(!is_going(&server(removed + Duration::from_millis(1)), &[], &removals));
-        assert!(!is_going(&server(removed), &[], &BTreeMap::new()));
+        assert!(is_leaving(&server(removed), &[], &removals));
+        assert!(!is_leaving(&server(removed + Duration::from_millis(1)), &[], &removals));
+        assert!(!is_leaving(&server(removed), &[], &BTreeMap::new()));
     }
 
     #[test]

@@ -75,7 +75,7 @@ fn service_of(query: &Query) -> Option<(&'static str, &str, &[String])> {
 }
 
 /// Type of a read, as needed for its response; the query itself is no longer available then.
-pub(super) enum Asked {
+pub(super) enum ReadKind {
     /// Instances of one service.
     Service(&'static str, String),
     /// Execution of a prepared query.
@@ -86,7 +86,7 @@ pub(super) enum Asked {
     Other,
 }
 
-impl Asked {
+impl ReadKind {
     /// Returns the type of a query.
     pub(super) fn of(query: &Query) -> Self {
         match query {

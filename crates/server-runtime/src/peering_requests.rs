@@ -9,7 +9,7 @@ use raft::node::ProposeError;
 use serf::member_tags::{PEERS_TAG, status, tag};
 use server::limits::PEERING_HEARTBEAT;
 use server::peering::{
-    self, Admission, Exports, Known, Local, PeerCall, PeerMessage, PeerReply, PeeringRequest, TokenRequest,
+    self, Admission, Exports, ImportedVersions, Local, PeerCall, PeerMessage, PeerReply, PeeringRequest, TokenRequest,
 };
 use server::request::{ErrorKind, RequestError, Response};
 use state::{Command, Outcome, View};
@@ -164,7 +164,7 @@ impl Server {
     }
 
     /// Waits for changes of the exported services. Returns no changes if there are none within the heartbeat interval.
-    async fn wait_for_exports(&self, peering: &Peering, versions: &Known) -> PeerReply {
+    async fn wait_for_exports(&self, peering: &Peering, versions: &ImportedVersions) -> PeerReply {
         let give_up = Instant::now() + PEERING_HEARTBEAT;
         loop {
             let (exports, watches) = {

@@ -3,7 +3,7 @@
 use model::{QueryExecution, Token};
 use rpc::limits;
 use rpc::message::Method;
-use server::endpoint::{self, Place};
+use server::endpoint::{self, FailoverDestination};
 use server::request::{
     Action, Answer, Body, Consistency, ExecuteQuery, Form, Query, ReadOptions, Request, Response, ServeQuery,
 };
@@ -47,21 +47,21 @@ impl Server {
     /// Executes a query at one of its failover targets.
     async fn serve_at(
         &self,
-        place: &Place,
+        place: &FailoverDestination,
         mut wanted: ServeQuery,
         token: &Token,
         consistency: Consistency,
     ) -> Result<QueryExecution, String> {
         let options = ReadOptions { consistency, form: Form::Rows, ..ReadOptions::default() };
         let response = match place {
-            Place::Datacenter(datacenter) => {
+            FailoverDestination::Datacenter(datacenter) => {
                 let action = Action::Read(options, Query::ServeQuery(Box::new(wanted)));
                 let request = Request { datacenter: datacenter.clone(), token: token.clone(), action };
                 let asked = timeout(limits::FAILOVER_WAIT, self.datacenters().call(&request, Method::Across));
                 asked.await.map_err(|_| format!("no response within {:?}", limits::FAILOVER_WAIT))?
             }
             // Imported services are in the local state.
-            Place::Peer(peer) => {
+            FailoverDestination::Peer(peer) => {
                 wanted.service.peer.clone_from(peer);
                 self.read_now(token, &options, Query::ServeQuery(Box::new(wanted)), consistency)
             }

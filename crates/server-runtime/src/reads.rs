@@ -103,8 +103,8 @@ impl Server {
         let random: u32 = rand::random();
         let sleep = tokio::time::sleep;
         let _waiting = metrics::Waiting::new();
-        let asked = Asked::new(&query);
-        if fault_injection::has(fault_injection::Flaw::LostWakeUp) && random.is_multiple_of(4) {
+        let asked = ReadContext::new(&query);
+        if fault_injection::has(fault_injection::InjectedBug::LostWakeUp) && random.is_multiple_of(4) {
             // Fault that the simulation must detect.
             sleep(std::time::Duration::from_millis(options.wait_ms)).await;
         }
@@ -121,7 +121,7 @@ impl Server {
         query: Query,
         done: Consistency,
     ) -> Result<Response, RequestError> {
-        let asked = Asked::new(&query);
+        let asked = ReadContext::new(&query);
         let reading = blocking::read_now(self.raft.reader(), &self.shared, self.who(token), options, query)?;
         Ok(self.response(asked, reading, done))
     }
@@ -130,7 +130,7 @@ impl Server {
         Requester { guard: &self.guard, token, now }
     }
 
-    fn response(&self, asked: Asked, reading: Reading, done: Consistency) -> Response {
+    fn response(&self, asked: ReadContext, reading: Reading, done: Consistency) -> Response {
         asked.kind.answered(&reading.body, asked.began);
         let meta = ReadMeta {
             index: reading.index,
@@ -146,15 +146,15 @@ impl Server {
 }
 
 /// Properties of a query that are needed for its response; the query itself is no longer available then.
-struct Asked {
-    kind: metrics::Asked,
+struct ReadContext {
+    kind: metrics::ReadKind,
     session: Option<SessionId>,
     began: Instant,
 }
 
-impl Asked {
+impl ReadContext {
     fn new(query: &Query) -> Self {
         let session = if let Query::Session { id } = query { Some(id.clone()) } else { None };
-        Self { kind: metrics::Asked::of(query), session, began: Instant::now() }
+        Self { kind: metrics::ReadKind::of(query), session, began: Instant::now() }
     }
 }

@@ -144,7 +144,7 @@ impl Server {
     }
 
     /// Resolves an unknown token in the primary datacenter and caches the result, if tokens are not replicated.
-    pub(super) async fn meet(&self, token: &Token) {
+    pub(super) async fn resolve_in_primary(&self, token: &Token) {
         let Some(primary) = self.replicator().primary.as_ref().filter(|primary| !primary.copies_tokens) else { return };
         let secret = if token.secret().is_empty() { Token::new(ANONYMOUS_SECRET) } else { token.clone() };
         let is_known = {
@@ -152,7 +152,7 @@ impl Server {
             !self.guard.settings().enabled
                 || view.server_secret() == Some(&secret)
                 || view.acl_token_by_secret(&secret).is_some()
-                || self.guard.knows_visitor(&secret, now())
+                || self.guard.has_remote_token(&secret, now())
         };
         if is_known {
             return;

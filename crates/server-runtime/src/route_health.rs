@@ -23,7 +23,7 @@ const NEWEST_WEIGHT: f64 = 0.25;
 
 /// Health of the route to a server.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Reach {
+pub struct RouteHealth {
     /// Average round-trip time; `None` before the first response.
     pub round_trip: Option<Duration>,
     /// Time of the last response.
@@ -33,7 +33,7 @@ pub struct Reach {
     reason: String,
 }
 
-impl Reach {
+impl RouteHealth {
     /// Records a response with its round-trip time.
     pub fn answered(&mut self, round_trip: Duration, now: Instant) {
         let average = self
@@ -61,7 +61,7 @@ pub struct RemoteServer {
     /// Server as known from the WAN pool.
     pub server: KnownServer,
     /// Health of the route.
-    pub reach: Reach,
+    pub reach: RouteHealth,
 }
 
 /// Selects the server for the next request. Servers in `tried`, servers that have left and unreachable servers are
@@ -102,7 +102,7 @@ mod tests {
     use rand::rngs::SmallRng;
 
     fn server(id: &str, status: MemberStatus, round_trip_ms: Option<u64>) -> RemoteServer {
-        let mut reach = Reach::default();
+        let mut reach = RouteHealth::default();
         if let Some(round_trip) = round_trip_ms {
             reach.answered(Duration::from_millis(round_trip), Instant::now());
         }

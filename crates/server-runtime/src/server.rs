@@ -345,7 +345,7 @@ impl Server {
             if let Some(response) = Box::pin(self.at_primary(&request)).await {
                 return response;
             }
-            Box::pin(self.meet(&request.token)).await;
+            Box::pin(self.resolve_in_primary(&request.token)).await;
         }
         if let Some(response) = self.answer_as_any_server(&request).await {
             return response;
@@ -384,7 +384,7 @@ impl Server {
             return Err(RequestError::no_leader());
         }
         if self.replicator.primary.is_some() {
-            Box::pin(self.meet(&request.token)).await;
+            Box::pin(self.resolve_in_primary(&request.token)).await;
         }
         match self.try_as_leader(&request).await {
             Attempt::Done(response) => response,
@@ -543,7 +543,7 @@ impl Server {
             Ok(outcome) => {
                 let mut finished = endpoint::finish_write(outcome);
                 if let Ok(Response::Txn(answer)) = &mut finished {
-                    rows::keep_visible_results(&caller, answer);
+                    rows::retain_visible_results(&caller, answer);
                 }
                 if let (Ok(_), Write::SessionCreate(session), Some(term)) = (&finished, write, self.leading_term()) {
                     self.sessions.renew(term, session);

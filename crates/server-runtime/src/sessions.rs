@@ -55,7 +55,7 @@ impl SessionClocks {
     pub fn leading<'a>(&'a self, datacenter: &'a str) -> Leading<'a> {
         let leading =
             Leading { datacenter, session_ttl_min: self.ttl_min, locks: &self.locks, now: self.now(), time: now() };
-        if fault_injection::has(fault_injection::Flaw::NoLockDelay) {
+        if fault_injection::has(fault_injection::InjectedBug::NoLockDelay) {
             return Leading { now: self.now() + Duration::from_secs(3600), ..leading };
         }
         leading

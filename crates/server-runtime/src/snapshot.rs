@@ -4,7 +4,7 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use backend::transfer::{Elsewhere, Piece, PieceReader, Pull, Push};
+use backend::transfer::{Piece, PieceReader, Pull, Push, RemoteTarget};
 use rpc::message::{self, Method};
 use rpc::transfer::{PIECE_TIMEOUT, decode, push_timeout};
 use server::request::{Cluster, Consistency, ErrorKind, ReadMeta, RequestError, Response};
@@ -51,7 +51,7 @@ impl Server {
     /// Forwards a chunk to, or fetches it from, a server of another datacenter.
     async fn relay<T: serde::de::DeserializeOwned>(
         &self,
-        to: &Elsewhere,
+        to: &RemoteTarget,
         method: Method,
         payload: bytes::Bytes,
         limit: Duration,

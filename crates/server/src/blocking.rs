@@ -17,7 +17,7 @@ use crate::acl::{Caller, Guard};
 use crate::endpoint;
 use crate::limits::{JITTER_PART, WAIT_DEFAULT, WAIT_MAX};
 use crate::request::{Body, Form, Page, Query, ReadOptions, RequestError};
-use crate::shared::{Made, ReadKey, Shared};
+use crate::shared::{QueryResult, ReadKey, Shared};
 
 /// Requester of a read. Its permissions are resolved again for each view, because they can change while a read waits.
 #[derive(Clone, Copy)]
@@ -167,7 +167,7 @@ impl<'a> Read<'a> {
         // The index is taken from this view even if the cached result is from another one. The result is never older
         // than the index.
         let index = view.index_of(source.as_source()).max(1);
-        let Made { body, fencing_token, is_filtered } = if self.is_shared() {
+        let QueryResult { body, fencing_token, is_filtered } = if self.is_shared() {
             let slot = self.shared.slot(&self.key(&caller));
             // The watches must be created before the state is read, so that later changes invalidate the result.
             self.shared.answer(&slot, || {
@@ -196,14 +196,14 @@ impl<'a> Read<'a> {
     }
 
     /// Evaluates the query on this view.
-    fn make(&self, view: &View, caller: &Caller) -> Result<Made, RequestError> {
+    fn make(&self, view: &View, caller: &Caller) -> Result<QueryResult, RequestError> {
         let (query, filter, datacenter) = (&self.query, self.filter.as_ref(), self.shared.datacenter());
         if self.form == Form::Json {
             return endpoint::render(view, caller, query, filter, &self.page, datacenter);
         }
         let (answer, is_filtered) = endpoint::evaluate_page(view, caller, query, filter, &self.page, datacenter)?;
         let fencing_token = endpoint::fencing_token(view, query, &answer);
-        Ok(Made { fencing_token, is_filtered, body: Body::Rows(answer) })
+        Ok(QueryResult { fencing_token, is_filtered, body: Body::Rows(answer) })
     }
 
     /// Returns the data that the result depends on.

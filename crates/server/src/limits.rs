@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Period to which the limit on mass failures applies.
-pub const BRAKE_WINDOW: Duration = Duration::from_secs(60);
+pub const FAILURE_WINDOW: Duration = Duration::from_secs(60);
 
 /// Default duration of blocking queries.
 pub const WAIT_DEFAULT: Duration = Duration::from_secs(300);

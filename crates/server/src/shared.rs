@@ -33,7 +33,7 @@ pub(crate) struct ReadKey {
 
 /// Result in the requested format. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Made {
+pub(crate) struct QueryResult {
     pub(crate) body: Body,
     /// Fencing token if the result is a single locked entry, otherwise 0.
     pub(crate) fencing_token: u64,
@@ -42,7 +42,7 @@ pub(crate) struct Made {
 }
 
 struct CachedEvaluation {
-    made: Made,
+    made: QueryResult,
     watches: Watches,
     /// Reserved size, released when the result is dropped.
     _budget: SizeGuard,
@@ -128,8 +128,8 @@ impl Shared {
     pub(crate) fn answer(
         &self,
         slot: &Slot,
-        evaluate: impl FnOnce() -> Result<(Made, Watches), RequestError>,
-    ) -> Result<Made, RequestError> {
+        evaluate: impl FnOnce() -> Result<(QueryResult, Watches), RequestError>,
+    ) -> Result<QueryResult, RequestError> {
         if let Some(made) = slot.fresh() {
             return Ok(made);
         }
@@ -163,13 +163,13 @@ impl Slot {
         self.kept.load().as_ref().is_some_and(|kept| kept.watches.are_fresh())
     }
 
-    fn fresh(&self) -> Option<Made> {
+    fn fresh(&self) -> Option<QueryResult> {
         let kept = self.kept.load();
         kept.as_ref().filter(|kept| kept.watches.are_fresh()).map(|kept| kept.made.clone())
     }
 }
 
-impl Made {
+impl QueryResult {
     /// Creates an encoded result without a lock.
     pub(crate) fn json(found: bool, json: Bytes) -> Self {
         Self { body: Body::Json { found, json }, fencing_token: 0, is_filtered: false }

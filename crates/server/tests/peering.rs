@@ -7,8 +7,8 @@ use common::{Fixture, health};
 use model::{Peering, PeeringState, ServiceName, TextMap};
 use serde_json::json;
 use server::acl::Caller;
-use server::endpoint::{self, Place};
-use server::peering::{self, Known};
+use server::endpoint::{self, FailoverDestination};
+use server::peering::{self, ImportedVersions};
 use server::request::{Answer, ExecuteQuery, Query};
 use state::{Command, PutConfigEntry};
 
@@ -117,7 +117,7 @@ fn imported_services_are_removed_with_the_peering() {
     sync(&one, &mut other);
     let view = other.reader.view();
     let peering = view.peering("west").expect("a peering");
-    let late = peering::changes(&one.reader.load(), "east", &Known::new());
+    let late = peering::changes(&one.reader.load(), "east", &ImportedVersions::new());
     let late = peering::import(peering, late).expect("a command");
     apply(&mut other, &peering::put(&view, peering::with_state(peering, PeeringState::Terminated)));
     assert_eq!(count(&other.rows(&of_peer("west", health("web", false)))), 0);
@@ -155,7 +155,7 @@ fn large_exports_are_split() {
         register(&mut one, &format!("s{number}"), "", "passing");
     }
     export(&mut one, &["*"], "east");
-    let mut known = Known::new();
+    let mut known = ImportedVersions::new();
     let first = peering::changes(&one.reader.load(), "east", &known);
     assert!(first.has_more && first.services.len() == 1000, "{}", first.services.len());
     first.add_to(&mut known);
@@ -195,8 +195,12 @@ fn prepared_queries_find_imports() {
         other.store.publish();
         assert_eq!(execution(other.rows(&Query::ExecuteQuery(execute(name)))), (count, peer.to_owned()), "{name}");
         let plan = endpoint::fail_over(&other.reader.load(), &execute(name), &[]);
-        let found: Vec<Place> = plan.iter().flat_map(|plan| plan.places.clone()).collect();
-        assert_eq!(found, places.iter().map(|peer| Place::Peer((*peer).to_owned())).collect::<Vec<_>>(), "{name}");
+        let found: Vec<FailoverDestination> = plan.iter().flat_map(|plan| plan.places.clone()).collect();
+        assert_eq!(
+            found,
+            places.iter().map(|peer| FailoverDestination::Peer((*peer).to_owned())).collect::<Vec<_>>(),
+            "{name}"
+        );
         if let Some(mut plan) = plan {
             plan.wanted.service.peer = "west".to_owned();
             let served = other.rows(&Query::ServeQuery(Box::new(plan.wanted)));

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use model::{
     AutopilotConfig, ConfigEntry, EntryKind, HealthCheck, Intention, Key, KvEntry, KvSince, LockDelay, MeshCa, Node,
-    NodeCoordinate, NodeId, Peering, PreparedQuery, ServiceName, Session, Timestamp, TxnAnswer, TxnLook, VirtualIps,
+    NodeCoordinate, NodeId, Peering, PreparedQuery, ServiceName, Session, Timestamp, TxnAnswer, TxnRead, VirtualIps,
     WILDCARD,
 };
 
-use crate::apply::{self, look_all};
+use crate::apply::{self, read_all};
 use crate::instance::Instance;
 use crate::key::key;
 use crate::snapshot::Snapshot;
@@ -358,8 +358,8 @@ impl View {
 
     /// Executes a read-only transaction.
     #[must_use]
-    pub fn look(&self, operations: &[TxnLook]) -> TxnAnswer {
-        look_all(&self.tables, operations)
+    pub fn read_txn(&self, operations: &[TxnRead]) -> TxnAnswer {
+        read_all(&self.tables, operations)
     }
 
     /// Returns the changes of the keys under a prefix since an index.

@@ -5,7 +5,7 @@ use model::{
     CaRoot, ConfigEntry, Coordinate, Deregistration, EntryKind, ExportVersion, HealthCheck, ImportedService, Intention,
     Key, KvChange, KvCopy, KvHistoryLimits, KvVerb, MeshCa, Node, NodeCoordinate, NodeIdentity, NodeService,
     ObjectVerb, Peering, PeeringState, PreparedQuery, QueryDns, Registration, ServiceCheck, ServiceQuery, Session,
-    SessionBehavior, Timestamp, Token, TxnLook, TxnOp, VirtualIpChange, hex,
+    SessionBehavior, Timestamp, Token, TxnOp, TxnRead, VirtualIpChange, hex,
 };
 use proptest::prelude::*;
 use serde::Serialize;
@@ -203,18 +203,18 @@ fn transaction() -> Vec<TxnOp> {
     let check = HealthCheck { node: "n1".into(), check_id: "c".into(), ..HealthCheck::default() };
     vec![
         TxnOp::Kv(set),
-        TxnOp::Look(TxnLook::KvGet { key: key.clone() }),
-        TxnOp::Look(TxnLook::KvTree { prefix: key.clone() }),
-        TxnOp::Look(TxnLook::KvIndex { key: key.clone(), index: 7 }),
-        TxnOp::Look(TxnLook::KvSession { key: key.clone(), session: SESSION.into() }),
-        TxnOp::Look(TxnLook::KvAbsent { key }),
-        TxnOp::Look(TxnLook::Node { id: String::new().into(), node: "n1".into() }),
-        TxnOp::Look(TxnLook::Service { node: "n1".into(), id: "web-1".into() }),
-        TxnOp::Look(TxnLook::Check { node: "n1".into(), id: "c".into() }),
+        TxnOp::Look(TxnRead::KvGet { key: key.clone() }),
+        TxnOp::Look(TxnRead::KvTree { prefix: key.clone() }),
+        TxnOp::Look(TxnRead::KvIndex { key: key.clone(), index: 7 }),
+        TxnOp::Look(TxnRead::KvSession { key: key.clone(), session: SESSION.into() }),
+        TxnOp::Look(TxnRead::KvAbsent { key }),
+        TxnOp::Look(TxnRead::Node { id: String::new().into(), node: "n1".into() }),
+        TxnOp::Look(TxnRead::Service { node: "n1".into(), id: "web-1".into() }),
+        TxnOp::Look(TxnRead::Check { node: "n1".into(), id: "c".into() }),
         TxnOp::Node { verb: ObjectVerb::Set, node: node() },
         TxnOp::Service { verb: ObjectVerb::Cas, node: "n1".into(), service },
         TxnOp::Check { verb: ObjectVerb::DeleteCas, check },
-        TxnOp::Look(TxnLook::Refused { what: "unknown KV verb \"x\"".to_owned() }),
+        TxnOp::Look(TxnRead::Refused { what: "unknown KV verb \"x\"".to_owned() }),
     ]
 }
 

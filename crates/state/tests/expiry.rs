@@ -11,9 +11,9 @@ fn at(second: u64) -> Timestamp {
 }
 
 /// Store that executes one command per second.
-struct Story(Store);
+struct Scenario(Store);
 
-impl Story {
+impl Scenario {
     fn apply(&mut self, second: u64, command: &Command) -> Outcome {
         let outcome = self.0.apply(second, &command.encode());
         self.0.publish();
@@ -53,7 +53,7 @@ impl Story {
 
 #[test]
 fn only_expired_keys_are_deleted_in_order() {
-    let mut story = Story(Store::new());
+    let mut story = Scenario(Store::new());
     story.put(1, "stays", 0);
     story.put(2, "late", 100);
     story.put(3, "b", 10);
@@ -70,7 +70,7 @@ fn only_expired_keys_are_deleted_in_order() {
 
 #[test]
 fn a_later_write_changes_or_removes_the_ttl() {
-    let mut story = Story(Store::new());
+    let mut story = Scenario(Store::new());
     story.put(1, "k", 10);
     assert_eq!(story.times("k"), [1, 1, 11]);
     story.put(2, "k", 10);
@@ -89,7 +89,7 @@ fn a_later_write_changes_or_removes_the_ttl() {
 
 #[test]
 fn copies_keep_the_expiration_time_and_get_a_new_creation_time() {
-    let mut story = Story(Store::new());
+    let mut story = Scenario(Store::new());
     story.put(1, "a/k", 10);
     story.put(2, "b/k", 0);
     let copy = |is_move, time| KvCopy { from: "a/".into(), to: "b/".into(), is_move, time };
@@ -102,12 +102,12 @@ fn copies_keep_the_expiration_time_and_get_a_new_creation_time() {
 
 #[test]
 fn snapshots_contain_times_and_expirations() {
-    let mut story = Story(Store::new());
+    let mut story = Scenario(Store::new());
     story.put(1, "k", 10);
     story.put(2, "stays", 0);
     let mut bytes = Vec::new();
     story.0.snapshot().write_to(&mut bytes).expect("memory takes it");
-    let mut other = Story(Store::new());
+    let mut other = Scenario(Store::new());
     other.put(1, "gone", 3);
     other.0.restore(&*bytes).expect("it is whole");
     assert_eq!((other.times("k"), other.times("stays"), other.next()), ([1, 1, 11], [2, 2, 0], Some(11)));

@@ -13,12 +13,12 @@ fn change(verb: KvVerb, key: &str, value: &str, time: u64) -> KvChange {
     KvChange { verb, key, value, time: Timestamp(time), ..KvChange::default() }
 }
 
-struct Story {
+struct Scenario {
     store: Store,
     index: u64,
 }
 
-impl Story {
+impl Scenario {
     fn new(versions: u32, bytes: u64) -> Self {
         let mut story = Self { store: Store::new(), index: 0 };
         story.limit(versions, bytes);
@@ -67,7 +67,7 @@ impl Story {
 
 #[test]
 fn a_disabled_history_stores_nothing_and_returns_an_error() {
-    let mut story = Story::new(0, 1 << 20);
+    let mut story = Scenario::new(0, 1 << 20);
     story.change(KvVerb::Set, "k", "1");
     story.change(KvVerb::Set, "k", "2");
     let view = story.store.reader().view();
@@ -80,7 +80,7 @@ fn a_disabled_history_stores_nothing_and_returns_an_error() {
 
 #[test]
 fn every_way_to_change_a_key_is_in_its_history() {
-    let mut story = Story::new(10, 1 << 20);
+    let mut story = Scenario::new(10, 1 << 20);
     story.change(KvVerb::Set, "k", "2");
     story.change(KvVerb::Set, "k", "2");
     story.change(KvVerb::Set, "k", "4");
@@ -111,7 +111,7 @@ fn every_way_to_change_a_key_is_in_its_history() {
 
 #[test]
 fn locks_that_a_session_loses_are_in_the_history() {
-    let mut story = Story::new(10, 1 << 20);
+    let mut story = Scenario::new(10, 1 << 20);
     story.apply(&Command::Register(model::Registration {
         node: "n".into(),
         address: "10.0.0.1".to_owned(),
@@ -139,7 +139,7 @@ fn locks_that_a_session_loses_are_in_the_history() {
 
 #[test]
 fn the_versions_per_key_and_the_total_size_are_limited() {
-    let mut story = Story::new(2, 1 << 20);
+    let mut story = Scenario::new(2, 1 << 20);
     for value in ["2", "3", "4", "5"] {
         story.change(KvVerb::Set, "k", value);
     }
@@ -190,7 +190,7 @@ fn act() -> impl Strategy<Value = Act> {
     ]
 }
 
-fn run(story: &mut Story, act: &Act) {
+fn run(story: &mut Scenario, act: &Act) {
     match act {
         Act::Set(key, value) => drop(story.change(KvVerb::Set, KEYS[*key], &value.to_string())),
         Act::Delete(key) => drop(story.change(KvVerb::Delete, KEYS[*key], "")),
@@ -215,7 +215,7 @@ proptest! {
 
     #[test]
     fn the_history_matches_the_past_states(acts in proptest::collection::vec(act(), 1..60)) {
-        let mut story = Story::new(3, 2000);
+        let mut story = Scenario::new(3, 2000);
         let mut was = BTreeMap::from([(story.index, BTreeMap::new())]);
         for act in &acts {
             run(&mut story, act);

@@ -1,7 +1,7 @@
 //! Tests of transactions: atomicity, visibility and watches.
 
 use model::{
-    Blob, HealthCheck, Key, KvChange, KvCopy, KvVerb, Node, NodeService, ObjectVerb, TxnAnswer, TxnLook, TxnOp,
+    Blob, HealthCheck, Key, KvChange, KvCopy, KvVerb, Node, NodeService, ObjectVerb, TxnAnswer, TxnOp, TxnRead,
 };
 use state::{Command, Outcome, Source, Store};
 
@@ -41,7 +41,7 @@ fn a_failed_transaction_changes_nothing_and_fires_no_watch() {
         key(KvVerb::DeleteTree, "a/", "", 0),
         TxnOp::Node { verb: ObjectVerb::Set, node },
         key(KvVerb::Cas, "a/2", "late", 7),
-        TxnOp::Look(TxnLook::KvGet { key: one }),
+        TxnOp::Look(TxnRead::KvGet { key: one }),
     ];
     let answer = apply(&mut store, 2, failing);
     let places: Vec<usize> = answer.errors.iter().map(|error| error.op_index).collect();
@@ -64,10 +64,10 @@ fn operations_see_the_effects_of_previous_ones() {
         5,
         vec![
             key(KvVerb::Cas, "k", "first", 0),
-            TxnOp::Look(TxnLook::KvIndex { key: Key::from("k"), index: 5 }),
+            TxnOp::Look(TxnRead::KvIndex { key: Key::from("k"), index: 5 }),
             key(KvVerb::Cas, "k", "second", 5),
             key(KvVerb::Delete, "k", "", 0),
-            TxnOp::Look(TxnLook::KvAbsent { key: Key::from("k") }),
+            TxnOp::Look(TxnRead::KvAbsent { key: Key::from("k") }),
         ],
     );
     assert_eq!((answer.errors.len(), answer.results.len()), (0, 3));
@@ -78,7 +78,7 @@ fn operations_see_the_effects_of_previous_ones() {
 fn failed_index_checks_report_the_current_index() {
     let mut store = Store::new();
     apply(&mut store, 4, vec![key(KvVerb::Set, "k", "v", 0)]);
-    let answer = store.reader().view().look(&[TxnLook::KvIndex { key: Key::from("k"), index: 9 }]);
+    let answer = store.reader().view().read_txn(&[TxnRead::KvIndex { key: Key::from("k"), index: 9 }]);
     assert_eq!(answer.errors[0].what, "failed index check for key \"k\", current modify index 4 != 9");
 }
 

@@ -16,7 +16,7 @@ pub fn json(registry: &Registry, now: SystemTime) -> Json {
     let rows = |kind: Kind| -> Vec<Json> {
         let series = registry.all_series();
         let wanted = series.iter().filter(|series| series.kind == kind);
-        wanted.filter_map(|series| series.figures(interval).map(|figures| row(registry, series, &figures))).collect()
+        wanted.filter_map(|series| series.summary(interval).map(|summary| row(registry, series, &summary))).collect()
     };
     let gauges: Vec<Json> = registry
         .gauges()
@@ -35,16 +35,16 @@ pub fn json(registry: &Registry, now: SystemTime) -> Json {
     })
 }
 
-fn row(registry: &Registry, series: &Series, figures: &Summary) -> Json {
+fn row(registry: &Registry, series: &Series, summary: &Summary) -> Json {
     json!({
         "Name": registry.naming().full(&series.name, false),
-        "Count": figures.count,
-        "Rate": figures.sum / INTERVAL.as_secs_f64(),
-        "Sum": figures.sum,
-        "Min": figures.min,
-        "Max": figures.max,
-        "Mean": figures.mean(),
-        "Stddev": figures.deviation(),
+        "Count": summary.count,
+        "Rate": summary.sum / INTERVAL.as_secs_f64(),
+        "Sum": summary.sum,
+        "Min": summary.min,
+        "Max": summary.max,
+        "Mean": summary.mean(),
+        "Stddev": summary.deviation(),
         "Labels": labels(&series.labels),
     })
 }

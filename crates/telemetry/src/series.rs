@@ -84,13 +84,13 @@ struct Values {
 #[derive(Clone)]
 struct Window {
     interval: u64,
-    figures: Summary,
+    summary: Summary,
     values: Reservoir,
 }
 
 impl Window {
     fn new(interval: u64) -> Self {
-        Self { interval, figures: Summary::NONE, values: Reservoir::new(interval) }
+        Self { interval, summary: Summary::NONE, values: Reservoir::new(interval) }
     }
 }
 
@@ -127,7 +127,7 @@ impl Series {
             values.before = Some(old);
         }
         values.total.add(value);
-        values.window.figures.add(value);
+        values.window.summary.add(value);
         if self.kind == Kind::Sample {
             values.window.values.add(value);
         }
@@ -137,11 +137,11 @@ impl Series {
 
     /// Returns the summary of one interval, if it has values and is recent enough.
     #[must_use]
-    pub fn figures(&self, interval: u64) -> Option<Summary> {
+    pub fn summary(&self, interval: u64) -> Option<Summary> {
         let values = self.values.lock().unwrap_or_else(PoisonError::into_inner);
         let windows = [Some(&values.window), values.before.as_ref()];
         let found = windows.into_iter().flatten().find(|window| window.interval == interval)?;
-        (found.figures.count > 0).then_some(found.figures)
+        (found.summary.count > 0).then_some(found.summary)
     }
 
     /// Returns the summary since the start.
@@ -184,13 +184,13 @@ mod tests {
         for (second, value) in [(100, 1.0), (109, 3.0), (110, 10.0)] {
             series.record(value, at(second));
         }
-        let first = series.figures(10).unwrap();
+        let first = series.summary(10).unwrap();
         assert_eq!((first.count, first.sum, first.min, first.max, first.mean()), (2, 4.0, 1.0, 3.0, 2.0));
         assert!((first.deviation() - std::f64::consts::SQRT_2).abs() < 1e-9);
-        assert_eq!(series.figures(11).unwrap().count, 1);
-        assert_eq!((series.figures(12), series.total().count), (None, 3));
+        assert_eq!(series.summary(11).unwrap().count, 1);
+        assert_eq!((series.summary(12), series.total().count), (None, 3));
         series.record(1.0, at(300));
-        assert_eq!((series.figures(10), series.last_interval()), (None, 30));
+        assert_eq!((series.summary(10), series.last_interval()), (None, 30));
     }
 
     #[test]

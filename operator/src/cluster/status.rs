@@ -6,7 +6,7 @@ use operator_api::{Condition, ConsulCluster, ConsulClusterStatus, CoreDnsMode, S
 use super::build::{Defaults, image, version};
 use super::fetch::Observed;
 use super::names::{Names, PORT_HTTP};
-use super::plan::{Memory, Plan, is_lost, time_text};
+use super::plan::{Plan, PlanState, is_lost, time_text};
 
 /// Results of a reconciliation, besides the observed state and the decisions.
 #[derive(Clone, Debug, Default)]
@@ -42,7 +42,7 @@ pub fn status(
 ) -> ConsulClusterStatus {
     let spec = &cluster.spec;
     let names = Names::of(cluster);
-    let (memory, scene) = (&plan.memory, Scene { cluster, observed, outcome, memory: &plan.memory });
+    let (memory, scene) = (&plan.memory, StatusInputs { cluster, observed, outcome, memory: &plan.memory });
     let conditions = scene.conditions(&time_text(now));
     let manual = spec.dns.service.enabled && spec.dns.core_dns.mode == CoreDnsMode::Manual;
     let address = |service: String| format!("{service}.{}.svc:{PORT_HTTP}", names.namespace);
@@ -131,14 +131,14 @@ fn servers(observed: &Observed) -> Vec<ServerStatus> {
 type Verdict = (bool, &'static str, String);
 
 /// Inputs of the conditions.
-struct Scene<'a> {
+struct StatusInputs<'a> {
     cluster: &'a ConsulCluster,
     observed: &'a Observed,
     outcome: &'a Outcome,
-    memory: &'a Memory,
+    memory: &'a PlanState,
 }
 
-impl Scene<'_> {
+impl StatusInputs<'_> {
     fn conditions(&self, now: &str) -> Vec<Condition> {
         let spec = &self.cluster.spec;
         let (ready, stalled) = (self.ready(), self.stalled());

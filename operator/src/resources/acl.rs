@@ -6,8 +6,8 @@ use operator_api::{ConsulACLPolicy, ConsulACLRole, ConsulACLToken, NodeIdentity,
 use serde_json::{Value, json};
 
 use super::desired::{DesiredObject, common_parts};
-use super::objects::{Access, Place, Wanted};
-use super::secrets::{Input, Need};
+use super::objects::{Access, DesiredState, ObjectLocation};
+use super::secrets::{Input, Prerequisite};
 
 /// Returns the common fields of roles and tokens in Consul's API.
 fn rights(description: &str, policies: &[String], services: &[ServiceIdentity], nodes: &[NodeIdentity]) -> Value {
@@ -31,7 +31,7 @@ fn links(names: &[String]) -> Value {
 impl DesiredObject for ConsulACLPolicy {
     common_parts!();
 
-    fn wanted(&self, _: &Input) -> Result<Wanted, String> {
+    fn wanted(&self, _: &Input) -> Result<DesiredState, String> {
         let spec = &self.spec;
         let name = spec.name.clone().unwrap_or_else(|| self.name_any());
         let body = json!({
@@ -40,30 +40,30 @@ impl DesiredObject for ConsulACLPolicy {
             "Rules": spec.rules,
             "Datacenters": spec.datacenters,
         });
-        Ok(Wanted::document(Place::Access(Access::Policy, name), body))
+        Ok(DesiredState::document(ObjectLocation::Access(Access::Policy, name), body))
     }
 }
 
 impl DesiredObject for ConsulACLRole {
     common_parts!();
 
-    fn wanted(&self, _: &Input) -> Result<Wanted, String> {
+    fn wanted(&self, _: &Input) -> Result<DesiredState, String> {
         let spec = &self.spec;
         let name = spec.name.clone().unwrap_or_else(|| self.name_any());
         let mut body = rights(&spec.description, &spec.policies, &spec.service_identities, &spec.node_identities);
         body["Name"] = json!(name);
-        Ok(Wanted::document(Place::Access(Access::Role, name), body))
+        Ok(DesiredState::document(ObjectLocation::Access(Access::Role, name), body))
     }
 }
 
 impl DesiredObject for ConsulACLToken {
     common_parts!();
 
-    fn need(&self) -> Need {
-        Need::Pair(self.spec.secret_name.clone().unwrap_or_else(|| self.name_any()))
+    fn need(&self) -> Prerequisite {
+        Prerequisite::Pair(self.spec.secret_name.clone().unwrap_or_else(|| self.name_any()))
     }
 
-    fn wanted(&self, input: &Input) -> Result<Wanted, String> {
+    fn wanted(&self, input: &Input) -> Result<DesiredState, String> {
         let spec = &self.spec;
         let Input::Pair { accessor, secret } = input else {
             return Err("the IDs of the token are missing".to_owned());
@@ -73,6 +73,6 @@ impl DesiredObject for ConsulACLToken {
         body["SecretID"] = json!(secret);
         body["Roles"] = links(&spec.roles);
         body["Local"] = json!(spec.local);
-        Ok(Wanted::document(Place::Access(Access::Token, accessor.clone()), body))
+        Ok(DesiredState::document(ObjectLocation::Access(Access::Token, accessor.clone()), body))
     }
 }

@@ -4,13 +4,13 @@ use operator_api::ConsulConfigEntry;
 use serde_json::Value;
 
 use super::desired::{DesiredObject, common_parts};
-use super::objects::{Place, Wanted};
+use super::objects::{DesiredState, ObjectLocation};
 use super::secrets::Input;
 
 impl DesiredObject for ConsulConfigEntry {
     common_parts!();
 
-    fn wanted(&self, _: &Input) -> Result<Wanted, String> {
+    fn wanted(&self, _: &Input) -> Result<DesiredState, String> {
         let spec = &self.spec;
         let mut body = spec.entry.0.clone();
         for (field, value) in [("Kind", &spec.kind), ("Name", &spec.name)] {
@@ -19,7 +19,7 @@ impl DesiredObject for ConsulConfigEntry {
             }
             body.insert(field.to_owned(), value.as_str().into());
         }
-        let place = Place::Entry { kind: spec.kind.clone(), name: spec.name.clone() };
-        Ok(Wanted::document(place, Value::Object(body)))
+        let place = ObjectLocation::Entry { kind: spec.kind.clone(), name: spec.name.clone() };
+        Ok(DesiredState::document(place, Value::Object(body)))
     }
 }

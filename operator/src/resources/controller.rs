@@ -16,8 +16,8 @@ use super::access::{AccessError, connect};
 use super::conditions::{Verdict, condition};
 use super::context::{REQUEUE_FAILED, ResourceContext, deleted_since, work};
 use super::desired::{Decision, DesiredObject, decide};
-use super::objects::{self, Live, Wanted};
-use super::secrets::{Input, Need, NeedError, meet};
+use super::objects::{self, DesiredState, Live};
+use super::secrets::{Input, Prerequisite, PrerequisiteError, resolve};
 
 /// Finalizer that keeps an object until it is deleted in Consul.
 const FINALIZER: &str = "concord.dev/in-consul";
@@ -31,7 +31,7 @@ enum SyncError {
     #[error("{0}")]
     Spec(String),
     #[error(transparent)]
-    Need(#[from] NeedError),
+    Prerequisite(#[from] PrerequisiteError),
     #[error(transparent)]
     Access(#[from] AccessError),
     #[error(transparent)]
@@ -44,7 +44,7 @@ impl SyncError {
     fn verdict(&self) -> Verdict {
         let reason = match self {
             Self::Spec(_) => "InvalidSpec",
-            Self::Need(_) => "MissingInput",
+            Self::Prerequisite(_) => "MissingInput",
             Self::Consul(error) if error.status().is_some() => "Refused",
             Self::Access(_) | Self::Consul(_) => "Unreachable",
             Self::Kube(_) => "KubernetesAPI",
@@ -68,7 +68,7 @@ async fn reconcile<K: DesiredObject>(object: Arc<K>, shell: Arc<ResourceContext>
     shell.set_finalizer(&object, FINALIZER, object.care().deletion == Deletion::Delete).await?;
     let old = object.status().cloned().unwrap_or_default();
     let mut new = old.clone();
-    let outcome = keep(&shell, &object, &mut new).await;
+    let outcome = synchronize(&shell, &object, &mut new).await;
     let verdict = outcome.as_ref().map_or_else(SyncError::verdict, Clone::clone);
     let generation = object.meta().generation.unwrap_or_default();
     let now = Timestamp::now().to_string();
@@ -85,12 +85,12 @@ async fn reconcile<K: DesiredObject>(object: Arc<K>, shell: Arc<ResourceContext>
 }
 
 /// Compares the object with Consul and writes it at most once.
-async fn keep<K: DesiredObject>(
+async fn synchronize<K: DesiredObject>(
     shell: &ResourceContext,
     object: &K,
     status: &mut DeclaredStatus,
 ) -> Result<Verdict, SyncError> {
-    let input = meet(shell, object, object.need()).await?;
+    let input = resolve(shell, object, object.need()).await?;
     let wanted = object.wanted(&input).map_err(SyncError::Spec)?;
     let consul = connect(object.cluster(), &shell.client, &object.namespace().unwrap_or_default()).await?;
     let mut live = objects::read(&consul, &wanted.place).await?;
@@ -150,11 +150,11 @@ async fn remove<K: DesiredObject>(shell: &ResourceContext, object: &K) -> Result
     // Only the location is needed: nothing is written or created.
     let id = object.status().map(|status| status.id.clone()).unwrap_or_default();
     let input = match object.need() {
-        Need::Nothing => Input::Nothing,
-        Need::Value(_) => Input::Value(Vec::new()),
-        Need::Pair(_) => Input::Pair { accessor: id, secret: String::new() },
+        Prerequisite::Nothing => Input::Nothing,
+        Prerequisite::Value(_) => Input::Value(Vec::new()),
+        Prerequisite::Pair(_) => Input::Pair { accessor: id, secret: String::new() },
     };
-    let Wanted { place, .. } = object.wanted(&input).map_err(SyncError::Spec)?;
+    let DesiredState { place, .. } = object.wanted(&input).map_err(SyncError::Spec)?;
     let consul = connect(object.cluster(), &shell.client, &object.namespace().unwrap_or_default()).await?;
     match objects::read(&consul, &place).await? {
         Some(live) => Ok(objects::remove(&consul, &place, &live).await?),

@@ -3,8 +3,8 @@
 use operator_api::{ClusterRef, DeclaredStatus, SyncOptions};
 
 use super::context::NamespacedResource;
-use super::objects::{Live, Wanted};
-use super::secrets::{Input, Need};
+use super::objects::{DesiredState, Live};
+use super::secrets::{Input, Prerequisite};
 
 /// A Kubernetes object that declares an object of Consul.
 pub trait DesiredObject: NamespacedResource {
@@ -15,11 +15,11 @@ pub trait DesiredObject: NamespacedResource {
     /// Returns the previous status.
     fn status(&self) -> Option<&DeclaredStatus>;
     /// Returns the Kubernetes object to read first.
-    fn need(&self) -> Need {
-        Need::Nothing
+    fn need(&self) -> Prerequisite {
+        Prerequisite::Nothing
     }
     /// Returns the requested object in Consul, or an error if the spec is invalid.
-    fn wanted(&self, input: &Input) -> Result<Wanted, String>;
+    fn wanted(&self, input: &Input) -> Result<DesiredState, String>;
 }
 
 /// Implements the common methods of [`DesiredObject`].
@@ -60,7 +60,7 @@ pub enum Decision {
 
 /// Returns the next action, from the wanted object, the one in Consul and the last write.
 pub fn decide(
-    wanted: &Wanted,
+    wanted: &DesiredState,
     live: Option<&Live>,
     status: &DeclaredStatus,
     generation: i64,
@@ -87,11 +87,11 @@ pub fn decide(
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::objects::Place;
+    use super::super::objects::ObjectLocation;
     use super::*;
 
-    fn key(value: &str) -> Wanted {
-        Wanted::value("a", value.as_bytes().to_vec(), 0)
+    fn key(value: &str) -> DesiredState {
+        DesiredState::value("a", value.as_bytes().to_vec(), 0)
     }
 
     fn live(value: &str, index: u64) -> Live {
@@ -148,7 +148,8 @@ mod tests {
     #[test]
     fn normalized_fields_are_not_treated_as_drift() {
         let body = serde_json::json!({"Kind": "service-defaults", "Name": "web", "protocol": "http"});
-        let wanted = Wanted::document(Place::Entry { kind: "service-defaults".into(), name: "web".into() }, body);
+        let wanted =
+            DesiredState::document(ObjectLocation::Entry { kind: "service-defaults".into(), name: "web".into() }, body);
         let stored = serde_json::json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http"});
         let live = Live { id: String::new(), index: 7, body: super::super::objects::Body::Document(stored) };
         assert_eq!(decide(&wanted, Some(&live), &status(7, 1), 1, &SyncOptions::default()), Decision::Nothing);

@@ -6,15 +6,15 @@ use operator_api::intention::Permission;
 use serde_json::json;
 
 use super::desired::{DesiredObject, common_parts};
-use super::objects::{Place, Wanted};
+use super::objects::{DesiredState, ObjectLocation};
 use super::secrets::Input;
 
 impl DesiredObject for ConsulIntention {
     common_parts!();
 
-    fn wanted(&self, _: &Input) -> Result<Wanted, String> {
+    fn wanted(&self, _: &Input) -> Result<DesiredState, String> {
         let spec = &self.spec;
-        let place = Place::Intention { source: spec.source.clone(), destination: spec.destination.clone() };
+        let place = ObjectLocation::Intention { source: spec.source.clone(), destination: spec.destination.clone() };
         let permissions: Vec<Json> = spec.permissions.iter().map(Permission::document).collect();
         let permissions = (!permissions.is_empty()).then_some(permissions);
         let body = json!({
@@ -26,6 +26,6 @@ impl DesiredObject for ConsulIntention {
             "DryRun": spec.dry_run,
             "Description": spec.description,
         });
-        Ok(Wanted::document(place, body))
+        Ok(DesiredState::document(place, body))
     }
 }

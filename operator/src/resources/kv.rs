@@ -3,21 +3,21 @@
 use operator_api::ConsulKV;
 
 use super::desired::{DesiredObject, common_parts};
-use super::objects::Wanted;
-use super::secrets::{Input, Need};
+use super::objects::DesiredState;
+use super::secrets::{Input, Prerequisite};
 
 impl DesiredObject for ConsulKV {
     common_parts!();
 
-    fn need(&self) -> Need {
-        self.spec.value_from.clone().map_or(Need::Nothing, Need::Value)
+    fn need(&self) -> Prerequisite {
+        self.spec.value_from.clone().map_or(Prerequisite::Nothing, Prerequisite::Value)
     }
 
-    fn wanted(&self, input: &Input) -> Result<Wanted, String> {
+    fn wanted(&self, input: &Input) -> Result<DesiredState, String> {
         let value = match input {
             Input::Value(bytes) => bytes.clone(),
             _ => self.spec.value.clone().unwrap_or_default().into_bytes(),
         };
-        Ok(Wanted::value(&self.spec.key, value, self.spec.flags.unsigned_abs()))
+        Ok(DesiredState::value(&self.spec.key, value, self.spec.flags.unsigned_abs()))
     }
 }

@@ -9,7 +9,7 @@ const NOT_FOUND: u16 = 404;
 
 /// Location of an object in Consul.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum ObjectLocation {
     /// A key in the KV store.
     Key(String),
     /// A policy or role by its name, or a token by its accessor ID.
@@ -63,9 +63,9 @@ pub enum Body {
 
 /// Requested state of an object.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Wanted {
+pub struct DesiredState {
     /// Location of the object.
-    pub place: Place,
+    pub place: ObjectLocation,
     /// Requested content.
     pub body: Body,
 }
@@ -81,14 +81,14 @@ pub struct Live {
     pub body: Body,
 }
 
-impl Wanted {
+impl DesiredState {
     /// Returns a key with its value.
     pub fn value(key: &str, value: Vec<u8>, flags: u64) -> Self {
-        Self { place: Place::Key(key.to_owned()), body: Body::Value(value, flags) }
+        Self { place: ObjectLocation::Key(key.to_owned()), body: Body::Value(value, flags) }
     }
 
     /// Returns an object with a JSON document.
-    pub fn document(place: Place, body: Json) -> Self {
+    pub fn document(place: ObjectLocation, body: Json) -> Self {
         Self { place, body: Body::Document(body) }
     }
 
@@ -123,10 +123,10 @@ fn contains(live: &Json, wanted: &Json) -> bool {
 ///
 /// # Errors
 /// Fails when Consul does not respond or refuses the request.
-pub async fn read(consul: &Client, place: &Place) -> Result<Option<Live>, Error> {
+pub async fn read(consul: &Client, place: &ObjectLocation) -> Result<Option<Live>, Error> {
     let options = QueryOptions::default();
     let found = match place {
-        Place::Key(key) => {
+        ObjectLocation::Key(key) => {
             let entry = consul.kv_get(&Key::new(key), &options).await?.rows;
             return Ok(entry.map(|entry| Live {
                 id: String::new(),
@@ -134,10 +134,10 @@ pub async fn read(consul: &Client, place: &Place) -> Result<Option<Live>, Error>
                 body: Body::Value(entry.value.0.to_vec(), entry.flags),
             }));
         }
-        Place::Access(Access::Token, accessor) => consul.acl_read(&["token", accessor], &[], &options).await,
-        Place::Access(kind, name) => consul.acl_read(&[kind.word(), "name", name], &[], &options).await,
-        Place::Entry { kind, name } => consul.document(&["config", kind, name], &[], &options).await,
-        Place::Intention { source, destination } => {
+        ObjectLocation::Access(Access::Token, accessor) => consul.acl_read(&["token", accessor], &[], &options).await,
+        ObjectLocation::Access(kind, name) => consul.acl_read(&[kind.word(), "name", name], &[], &options).await,
+        ObjectLocation::Entry { kind, name } => consul.document(&["config", kind, name], &[], &options).await,
+        ObjectLocation::Intention { source, destination } => {
             let all = consul.document(&["connect", "intentions"], &[], &options).await?;
             let fits = |it: &&Json| it["SourceName"] == **source && it["DestinationName"] == **destination;
             Ok(all.as_array().and_then(|all| all.iter().find(fits)).cloned().unwrap_or_default())
@@ -174,25 +174,25 @@ async fn is_known(consul: &Client, error: &Error) -> bool {
 ///
 /// # Errors
 /// Fails when Consul does not respond or refuses the request.
-pub async fn write(consul: &Client, wanted: &Wanted, live: Option<&Live>) -> Result<(), Error> {
+pub async fn write(consul: &Client, wanted: &DesiredState, live: Option<&Live>) -> Result<(), Error> {
     let id = live.map(|live| live.id.as_str()).filter(|id| !id.is_empty());
     match (&wanted.place, &wanted.body) {
-        (Place::Key(key), Body::Value(value, flags)) => {
+        (ObjectLocation::Key(key), Body::Value(value, flags)) => {
             let options = PutOptions { flags: *flags, ..PutOptions::default() };
             consul.kv_put(&Key::new(key), value.clone(), &options).await.map(drop)
         }
-        (Place::Key(_), Body::Document(_)) | (_, Body::Value(..)) => Ok(()),
-        (Place::Entry { .. }, Body::Document(body)) => {
+        (ObjectLocation::Key(_), Body::Document(_)) | (_, Body::Value(..)) => Ok(()),
+        (ObjectLocation::Entry { .. }, Body::Document(body)) => {
             consul.write_document(Method::Put, &["config"], &[], body).await.map(drop)
         }
-        (Place::Intention { .. }, Body::Document(body)) => {
+        (ObjectLocation::Intention { .. }, Body::Document(body)) => {
             let (method, path) = match id {
                 Some(id) => (Method::Put, vec!["connect", "intentions", id]),
                 None => (Method::Post, vec!["connect", "intentions"]),
             };
             consul.write_document(method, &path, &[], body).await.map(drop)
         }
-        (Place::Access(kind, _), Body::Document(body)) => {
+        (ObjectLocation::Access(kind, _), Body::Document(body)) => {
             let path: Vec<&str> = std::iter::once(kind.word()).chain(id).collect();
             consul.acl_put(&path, body, "").await.map(drop)
         }
@@ -203,15 +203,15 @@ pub async fn write(consul: &Client, wanted: &Wanted, live: Option<&Live>) -> Res
 ///
 /// # Errors
 /// Fails when Consul does not respond or refuses the request.
-pub async fn remove(consul: &Client, place: &Place, live: &Live) -> Result<(), Error> {
+pub async fn remove(consul: &Client, place: &ObjectLocation, live: &Live) -> Result<(), Error> {
     let removed = match place {
         // Deletes only the version that was read, so that a newer value is kept.
-        Place::Key(key) => consul.kv_delete(&Key::new(key), Some(live.index), "").await.map(drop),
-        Place::Access(kind, _) => consul.acl_delete(&[kind.word(), &live.id], "").await,
-        Place::Entry { kind, name } => {
+        ObjectLocation::Key(key) => consul.kv_delete(&Key::new(key), Some(live.index), "").await.map(drop),
+        ObjectLocation::Access(kind, _) => consul.acl_delete(&[kind.word(), &live.id], "").await,
+        ObjectLocation::Entry { kind, name } => {
             consul.write_document(Method::Delete, &["config", kind, name], &[], &Json::Null).await.map(drop)
         }
-        Place::Intention { .. } => {
+        ObjectLocation::Intention { .. } => {
             let path = ["connect", "intentions", &live.id];
             consul.write_document(Method::Delete, &path, &[], &Json::Null).await.map(drop)
         }
@@ -228,8 +228,9 @@ mod tests {
 
     #[test]
     fn fields_that_consul_adds_are_no_difference() {
-        let place = Place::Access(Access::Role, "r".to_owned());
-        let wanted = Wanted::document(place, json!({"Name": "r", "Description": "", "Policies": [{"Name": "p"}]}));
+        let place = ObjectLocation::Access(Access::Role, "r".to_owned());
+        let wanted =
+            DesiredState::document(place, json!({"Name": "r", "Description": "", "Policies": [{"Name": "p"}]}));
         let live = |body| Live { id: "1".to_owned(), index: 1, body: Body::Document(body) };
         assert!(wanted.fits(&live(json!({"ID": "1", "Name": "r", "Policies": [{"ID": "2", "Name": "p"}]}))));
         assert!(!wanted.fits(&live(json!({"Name": "r", "Policies": [{"Name": "q"}]}))));

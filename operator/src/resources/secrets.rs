@@ -20,7 +20,7 @@ const TOKEN: &str = "token";
 
 /// Kubernetes object that is needed before the object can be written.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Need {
+pub enum Prerequisite {
     /// No object.
     Nothing,
     /// A value in a Secret or ConfigMap.
@@ -47,7 +47,7 @@ pub enum Input {
 
 /// Error when reading the needed object.
 #[derive(Debug, Error)]
-pub enum NeedError {
+pub enum PrerequisiteError {
     /// The object or its key does not exist.
     #[error("the {0} {1} has no key {2}")]
     Missing(&'static str, String, String),
@@ -62,38 +62,46 @@ pub enum NeedError {
 /// Reads the needed object. Creates the Secret of a token if it is missing.
 ///
 /// # Errors
-/// See [`NeedError`].
-pub async fn meet<K: NamespacedResource>(shell: &ResourceContext, object: &K, need: Need) -> Result<Input, NeedError> {
+/// See [`PrerequisiteError`].
+pub async fn resolve<K: NamespacedResource>(
+    shell: &ResourceContext,
+    object: &K,
+    need: Prerequisite,
+) -> Result<Input, PrerequisiteError> {
     match need {
-        Need::Nothing => Ok(Input::Nothing),
-        Need::Value(ValueFrom { secret: Some(SecretKey { name, key }), .. }) => {
+        Prerequisite::Nothing => Ok(Input::Nothing),
+        Prerequisite::Value(ValueFrom { secret: Some(SecretKey { name, key }), .. }) => {
             let api: Api<Secret> = shell.beside(object);
             let found = api.get_opt(&name).await?.and_then(|secret| secret.data?.remove(&key));
-            found.map(|bytes| Input::Value(bytes.0)).ok_or(NeedError::Missing("Secret", name, key))
+            found.map(|bytes| Input::Value(bytes.0)).ok_or(PrerequisiteError::Missing("Secret", name, key))
         }
-        Need::Value(ValueFrom { config_map: Some(SecretKey { name, key }), .. }) => {
+        Prerequisite::Value(ValueFrom { config_map: Some(SecretKey { name, key }), .. }) => {
             let api: Api<ConfigMap> = shell.beside(object);
             let mut map = api.get_opt(&name).await?.unwrap_or_default();
             let text = map.data.as_mut().and_then(|data| data.remove(&key)).map(String::into_bytes);
             let bytes = text.or_else(|| Some(map.binary_data?.remove(&key)?.0));
-            bytes.map(Input::Value).ok_or(NeedError::Missing("ConfigMap", name, key))
+            bytes.map(Input::Value).ok_or(PrerequisiteError::Missing("ConfigMap", name, key))
         }
-        Need::Value(ValueFrom { .. }) => Ok(Input::Value(Vec::new())),
-        Need::Pair(name) => pair(shell, object, &name).await,
+        Prerequisite::Value(ValueFrom { .. }) => Ok(Input::Value(Vec::new())),
+        Prerequisite::Pair(name) => pair(shell, object, &name).await,
     }
 }
 
 /// Returns the IDs of a token. They are stored before Consul gets them, so that no failure in between can lose a token.
-async fn pair<K: NamespacedResource>(shell: &ResourceContext, object: &K, name: &str) -> Result<Input, NeedError> {
+async fn pair<K: NamespacedResource>(
+    shell: &ResourceContext,
+    object: &K,
+    name: &str,
+) -> Result<Input, PrerequisiteError> {
     let api: Api<Secret> = shell.beside(object);
     if let Some(secret) = api.get_opt(name).await? {
         let uid = object.uid().unwrap_or_default();
         if !secret.owner_references().iter().any(|owner| owner.uid == uid) {
-            return Err(NeedError::Foreign(name.to_owned()));
+            return Err(PrerequisiteError::Foreign(name.to_owned()));
         }
         let data = secret.data.unwrap_or_default();
         let text = |key: &str| {
-            let missing = || NeedError::Missing("Secret", name.to_owned(), key.to_owned());
+            let missing = || PrerequisiteError::Missing("Secret", name.to_owned(), key.to_owned());
             data.get(key).and_then(|bytes| String::from_utf8(bytes.0.clone()).ok()).ok_or_else(missing)
         };
         return Ok(Input::Pair { accessor: text(ACCESSOR)?, secret: text(TOKEN)? });

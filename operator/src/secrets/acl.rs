@@ -23,7 +23,7 @@ const READ_POLICY: (&str, &str) =
 ///
 /// # Errors
 /// Returns the servers' error, for example that there is no leader.
-pub async fn keep(client: &Client, agent: &Token, anonymous: Anonymous) -> Result<(), Error> {
+pub async fn ensure(client: &Client, agent: &Token, anonymous: Anonymous) -> Result<(), Error> {
     policy(client, READ_POLICY).await?;
     token(client, (AGENT_TOKEN, agent), "Agents of this cluster", AGENT_POLICY).await?;
     let Some(mut token) = read(client, &["token", ANONYMOUS_TOKEN]).await? else { return Ok(()) };

@@ -11,9 +11,9 @@ const COPIES_MAX: usize = 60_000;
 
 /// Copies by the UID of the cluster and the name of the Secret.
 #[derive(Debug, Default)]
-pub struct Copies(Mutex<HashMap<(String, String), Data>>);
+pub struct SecretCopies(Mutex<HashMap<(String, String), Data>>);
 
-impl Copies {
+impl SecretCopies {
     /// Stores the content of a Secret.
     pub fn put(&self, cluster: &str, name: &str, data: &Data) {
         let mut copies = self.0.lock().unwrap_or_else(PoisonError::into_inner);

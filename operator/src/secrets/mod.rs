@@ -25,7 +25,7 @@ use serde_json::json;
 use thiserror::Error;
 
 use self::authority::{CertificateAuthority, Leaf, Subject, new_authority};
-use self::copies::Copies;
+use self::copies::SecretCopies;
 use self::gossip::Keys;
 use self::in_use::InUse;
 use crate::cluster::names::{MANAGER, Names};
@@ -120,7 +120,7 @@ pub struct Store<'a> {
     api: Api<Secret>,
     names: &'a Names,
     /// In-memory copies of the Secrets, and the UID of the cluster.
-    copies: Option<(&'a Copies, String)>,
+    copies: Option<(&'a SecretCopies, String)>,
     /// The cluster as the owner of new Secrets, if they are deleted with it.
     owner: Option<OwnerReference>,
 }
@@ -135,7 +135,7 @@ impl<'a> Store<'a> {
     }
 
     /// Restores deleted Secrets from copies, as long as the cluster has this UID.
-    pub fn with_copies(self, copies: &'a Copies, cluster: Option<String>) -> Self {
+    pub fn with_copies(self, copies: &'a SecretCopies, cluster: Option<String>) -> Self {
         Self { copies: cluster.map(|cluster| (copies, cluster)), ..self }
     }
 
@@ -149,7 +149,7 @@ impl<'a> Store<'a> {
     ///
     /// # Errors
     /// Fails when a Secret cannot be read or written, or when one of the user is incomplete.
-    pub async fn keep(
+    pub async fn ensure(
         &self,
         cluster: &ConsulCluster,
         request: Option<&Request>,

@@ -21,7 +21,7 @@ use operator_api::catalog_sync::{ConsulCatalogSync, SyncStatus};
 use serde_json::Value;
 use thiserror::Error;
 
-use super::to_kubernetes::{Made, SERVERS, SYNC, chosen, objects};
+use super::to_kubernetes::{SERVERS, SYNC, ServiceObjects, chosen, objects};
 use super::watches::Watches;
 use crate::applied::Applied;
 use crate::cluster::names::MANAGER;
@@ -189,7 +189,7 @@ async fn read_services(
     names: &[String],
     sync: &ConsulCatalogSync,
     status: &mut SyncStatus,
-) -> Result<Vec<Made>, client::Error> {
+) -> Result<Vec<ServiceObjects>, client::Error> {
     let ask = |name: String| async move {
         let rows = consul.health_service(&name, None, false, &QueryOptions::default()).await?.rows;
         Ok::<(String, Vec<CheckServiceNode>), client::Error>((name, rows))
@@ -210,7 +210,7 @@ async fn read_services(
 async fn ensure_services(
     shell: &ResourceContext,
     sync: &ConsulCatalogSync,
-    made: &[Made],
+    made: &[ServiceObjects],
     status: &mut SyncStatus,
 ) -> kube::Result<()> {
     let services: Api<Service> = shell.beside(sync);
@@ -218,17 +218,17 @@ async fn ensure_services(
     let query = ListParams::default().labels(&format!("{SYNC}={}", sync.name_any()));
     let (own_services, own_slices) = tokio::try_join!(services.list(&query), slices.list(&query))?;
     let mut kept = BTreeSet::new();
-    for Made { service, slices: parts } in made {
+    for ServiceObjects { service, slices: parts } in made {
         let name = text(service);
         let live = own_services.items.iter().find(|it| it.name_any() == name);
         if live.is_none() && services.get_opt(&name).await?.is_some() {
             status.skipped.push(format!("{name}: a Service with this name already exists"));
             continue;
         }
-        keep(&services, &shell.applied, sync, service, live).await?;
+        ensure(&services, &shell.applied, sync, service, live).await?;
         for slice in parts {
             let live = own_slices.items.iter().find(|it| it.name_any() == text(slice));
-            keep(&slices, &shell.applied, sync, slice, live).await?;
+            ensure(&slices, &shell.applied, sync, slice, live).await?;
             kept.insert(text(slice));
         }
         kept.insert(name);
@@ -248,7 +248,7 @@ fn text(object: &Value) -> String {
 }
 
 /// Applies an object if it is not up to date.
-async fn keep<K>(
+async fn ensure<K>(
     api: &Api<K>,
     applied: &Applied,
     sync: &ConsulCatalogSync,

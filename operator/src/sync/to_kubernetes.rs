@@ -30,7 +30,7 @@ pub fn chosen<'a>(listed: impl Iterator<Item = &'a String>, options: &ToKubernet
 
 /// Objects created for a service.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Made {
+pub struct ServiceObjects {
     /// The Service.
     pub service: Value,
     /// Its EndpointSlices.
@@ -46,7 +46,7 @@ pub fn objects(
     instances: &[CheckServiceNode],
     options: &ToKubernetes,
     sync: &str,
-) -> Result<Option<Made>, String> {
+) -> Result<Option<ServiceObjects>, String> {
     let from_kubernetes = |row: &CheckServiceNode| {
         row.service.meta.as_ref().and_then(|meta| meta.get("external-source")).is_some_and(|it| it == "kubernetes")
     };
@@ -108,7 +108,7 @@ pub fn objects(
         "metadata": {"name": own, "labels": labels(json!({}))},
         "spec": {"ports": [{"name": PORT, "port": port, "protocol": "TCP"}]},
     });
-    Ok(Some(Made { service, slices }))
+    Ok(Some(ServiceObjects { service, slices }))
 }
 
 /// Reports whether Kubernetes accepts the name for a Service.
@@ -136,7 +136,7 @@ mod tests {
         .expect("a row")
     }
 
-    fn made(name: &str, rows: &[CheckServiceNode]) -> Result<Option<Made>, String> {
+    fn made(name: &str, rows: &[CheckServiceNode]) -> Result<Option<ServiceObjects>, String> {
         objects(name, rows, &ToKubernetes { enabled: true, ..ToKubernetes::default() }, "sync")
     }
 
@@ -148,7 +148,7 @@ mod tests {
             row("", 5433, "warning", ""),
             row("fd00::1", 5432, "passing", ""),
         ];
-        let Made { service, slices } = made("db", &rows).expect("fine").expect("objects");
+        let ServiceObjects { service, slices } = made("db", &rows).expect("fine").expect("objects");
         let typed: Service = serde_json::from_value(service).expect("a Service");
         assert_eq!(typed.spec.and_then(|spec| spec.ports).expect("ports")[0].port, 5432);
         assert_eq!(slices.len(), 3);

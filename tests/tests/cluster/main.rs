@@ -1,5 +1,6 @@
 //! Tests of clusters with real processes: common uses and failures.
 
+mod auto_config;
 mod autopilot;
 mod bad_input;
 mod bad_requests;
@@ -10,7 +11,6 @@ mod expiry;
 mod floods;
 mod guides;
 mod history;
-mod introduction;
 mod linearizability;
 mod locks;
 mod mass_failure;

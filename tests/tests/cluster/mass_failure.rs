@@ -28,16 +28,16 @@ fn only_one_of_two_failed_nodes_is_marked_critical() {
     };
     until("both are registered", &["passing", "passing"]);
     nodes.iter_mut().for_each(Agent::kill);
-    eventually("the brake holds one", PATIENCE, || {
+    eventually("the limit holds one", PATIENCE, || {
         let log = server.log();
-        if log.contains("the brake on mass failures holds some back") { Ok(()) } else { Err(log) }
+        if log.contains("the limit on mass failures holds some back") { Ok(()) } else { Err(log) }
     });
     until("one is critical, the other waits", &["critical", "passing"]);
     nodes.iter_mut().for_each(Agent::restart);
     until("both are back", &["passing", "passing"]);
     eventually("nobody waits", PATIENCE, || {
         let log = server.log();
-        if log.contains("the brake on mass failures holds no node back any more") { Ok(()) } else { Err(log) }
+        if log.contains("the limit on mass failures holds no node back any more") { Ok(()) } else { Err(log) }
     });
     assert_eq!(server.log().matches("holds some back").count(), 1, "it is told once");
 }

@@ -82,5 +82,5 @@ fn catalog_dns_and_voters_follow_servers_that_all_move_at_once() {
         server.restart_at(LoopbackAddress::free());
     }
     wait_until_right(&client, &cluster.servers, BEFORE_THE_NEXT_COMPARISON);
-    println!("figure: all is right {:.2?} after the servers were started at new addresses", began.elapsed());
+    println!("measured: all is right {:.2?} after the servers were started at new addresses", began.elapsed());
 }

@@ -79,7 +79,7 @@ fn rights_and_settings_are_those_of_the_primary_datacenter() {
     made(&primary, &format!("/v1/acl/policy/{}", policy["ID"].as_str().expect("an id")), &weaker);
     for other in others {
         let took = until(other, GLOBAL, ("PUT", "/v1/kv/app/a"), 403, "Permission denied");
-        println!("figure: a changed policy held in another datacenter after {took:?}");
+        println!("measured: a changed policy held in another datacenter after {took:?}");
     }
 
     // Local tokens must only be valid in their datacenter (CVE-2020-13170), also when a request is forwarded.

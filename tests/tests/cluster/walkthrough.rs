@@ -154,7 +154,7 @@ fn killing_the_leader_loses_no_acknowledged_write() {
     stop.store(true, Ordering::SeqCst);
     let (acknowledged, longest_gap) = writer.join().expect("the writer");
     println!(
-        "figure: {} writes acknowledged over two kills of the leader, longest gap {longest_gap:.2?}",
+        "measured: {} writes acknowledged over two kills of the leader, longest gap {longest_gap:.2?}",
         acknowledged.len()
     );
     assert!(acknowledged.len() > 20, "only {} writes went through", acknowledged.len());
@@ -228,7 +228,7 @@ fn a_terminated_leader_transfers_leadership_first() {
     stop.store(true, Ordering::SeqCst);
     let (acknowledged, gap) = writer.join().expect("the writer");
     println!(
-        "figure: longest time without a write while the leader was terminated: {gap:.2?} ({} writes)",
+        "measured: longest time without a write while the leader was terminated: {gap:.2?} ({} writes)",
         acknowledged.len()
     );
     assert!(ended.log.contains("leadership"), "the log says what happened:\n{}", ended.log);

@@ -67,7 +67,7 @@ fn cut_links_are_reported_and_recover() {
         // Once the failure is known, requests fail immediately, and the third datacenter is not affected.
         let started = Instant::now();
         assert_eq!(get(&wan, &servers[0], second).0, 500, "{name}");
-        println!("figure: {name}: the second request was refused after {:?}", started.elapsed());
+        println!("measured: {name}: the second request was refused after {:?}", started.elapsed());
         assert_eq!(get(&wan, &servers[0], third), (200, "dc3".to_owned()), "{name}");
         wan.mend();
         wait_for(&wan, &servers[0], second, "dc2");
@@ -117,7 +117,7 @@ fn a_forwarded_read_takes_one_round_trip() {
     let round_trip = 2 * ONE_WAY;
     for (times, name) in times.iter_mut().zip(["Concord", "Consul 1.8.7"]) {
         times.sort();
-        println!("figure: read of a datacenter {round_trip:?} away with {name}: {:?}", times[READS / 2]);
+        println!("measured: read of a datacenter {round_trip:?} away with {name}: {:?}", times[READS / 2]);
         assert!(times[0] >= round_trip, "{:?} is less than the way there and back", times[0]);
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of behavior that must match Consul: recorded responses, formats and protocols. Most tests also use the real
 //! Consul 1.8.7.
 
-mod acl_life;
+mod acl_lifecycle;
 mod acl_matrix;
 mod canary;
 mod check_requests;
@@ -14,10 +14,10 @@ mod dns_conformance;
 mod dns_hostile;
 mod encryption_interop;
 mod events_interop;
-mod figures;
 mod gossip_interop;
 mod http_api;
 mod login;
+mod metrics;
 mod migration;
 mod proxy_interop;
 mod reload;

@@ -99,9 +99,9 @@ fn test(cluster: &Cluster, log: &Log, image: &Path, cases: &[&str]) -> Result<()
     cargo.env("CONCORD_SHELL_IMAGE", images::BUSYBOX);
     cargo.env("CONCORD_ENVOY_IMAGE", ENVOY_IMAGE);
     cargo.env("CONCORD_ORACLE_IMAGE", ORACLE_IMAGE);
-    let figures = tools::target_dir().join("xtask/kubernetes-figures.txt");
-    log.run(cargo.env("CONCORD_FIGURES", &figures).arg("--").args(cases))?;
-    print!("{}", std::fs::read_to_string(&figures).context("the tests wrote no figures")?);
+    let measurements = tools::target_dir().join("xtask/kubernetes-measurements.txt");
+    log.run(cargo.env("CONCORD_MEASUREMENTS", &measurements).arg("--").args(cases))?;
+    print!("{}", std::fs::read_to_string(&measurements).context("the tests wrote no measurements")?);
     Ok(())
 }
 

@@ -18,10 +18,10 @@ macro_rules! commands {
     };
 }
 
+pub mod admin;
 pub mod auth_method;
 pub mod binding_rule;
 mod expanded;
-pub mod more;
 pub mod policy;
 pub mod role;
 mod show;

@@ -64,9 +64,9 @@ async fn accessor(client: &Client, parsed: &Parsed) -> Result<String, Failure> {
 }
 
 /// Field, the flag that keeps what it has, and the rows given.
-type Given = (&'static str, &'static str, Vec<Json>);
+type LinkUpdate = (&'static str, &'static str, Vec<Json>);
 
-fn rights(parsed: &Parsed) -> Result<[Given; 5], Failure> {
+fn rights(parsed: &Parsed) -> Result<[LinkUpdate; 5], Failure> {
     Ok([
         ("Policies", "merge-policies", links(parsed, "policy-id", "policy-name")),
         ("Roles", "merge-roles", links(parsed, "role-id", "role-name")),

@@ -107,7 +107,7 @@ impl Job {
         if self.prefix.is_empty() { format!("{session}/") } else { format!("{}/{session}/", self.prefix) }
     }
 
-    fn tell(&self, text: &str) {
+    fn print_verbose(&self, text: &str) {
         if self.is_verbose {
             println!("{text}");
         }
@@ -148,7 +148,7 @@ async fn execute(job: &Job, client: &Client) -> Outcome {
     let own = facts["Config"]["Datacenter"].as_str().unwrap_or_default();
     let session =
         begin(job, client, own).await.map_err(|cause| Failure::new(format!("Failed to create session: {cause}")))?;
-    job.tell(&format!("Created remote execution session: {session}"));
+    job.print_verbose(&format!("Created remote execution session: {session}"));
     let mut interrupted = signal(SignalKind::interrupt()).map_err(|error| Failure::new(error.to_string()))?;
     let mut terminated = signal(SignalKind::terminate()).map_err(|error| Failure::new(error.to_string()))?;
     let outcome = tokio::select! {
@@ -207,13 +207,13 @@ async fn with_session(job: &Job, client: &Client, session: &SessionId) -> Outcom
         Ok(false) => return Err(Failure::new("Failed to create job file: the key is locked")),
         Err(error) => return Err(Failure::new(format!("Failed to create job file: {error}"))),
     }
-    job.tell("Uploaded remote execution spec");
+    job.print_verbose("Uploaded remote execution spec");
     sleep(job.replication_wait).await;
     let payload = json!({"Prefix": job.prefix, "Session": session}).to_string().into_bytes();
     let event = EventToFire { payload, ..job.event.clone() };
     let fired = client.fire_event(&event, &job.datacenter).await;
     let id = fired.map_err(|error| Failure::new(format!("Failed to fire event: {error}")))?;
-    job.tell(&format!("Fired remote execution event: {id}"));
+    job.print_verbose(&format!("Fired remote execution event: {id}"));
     let code = results::follow(job, client, &job.folder(session)).await?;
     Ok(Report { code, ..Report::default() })
 }

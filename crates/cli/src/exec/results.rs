@@ -18,14 +18,14 @@ const KEYS_MAX: usize = 1_000_000;
 
 /// One key that an agent wrote.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Said {
+enum ResultKey {
     Ack(String),
     /// Node and number.
     Out(String, String),
     Exit(String),
 }
 
-impl Said {
+impl ResultKey {
     /// Reads the part of a key below the folder of the execution.
     fn of(below: &str) -> Option<Self> {
         let (node, rest) = below.split_once('/')?;
@@ -61,24 +61,24 @@ pub(super) async fn follow(job: &Job, client: &Client, folder: &str) -> Result<u
         let found = found.map_err(|error| Failure::new(format!("Error retrieving results: {error}")))?;
         // An index that goes back means that the servers began anew.
         index = if found.index < index { 0 } else { found.index };
-        let new: BTreeSet<Said> = found
+        let new: BTreeSet<ResultKey> = found
             .rows
             .iter()
-            .filter_map(|key| Said::of(key.strip_prefix(folder)?))
+            .filter_map(|key| ResultKey::of(key.strip_prefix(folder)?))
             .filter(|said| !seen.contains(said))
             .collect();
         for said in new {
             quiet_since = Instant::now();
             match &said {
-                Said::Ack(node) => {
+                ResultKey::Ack(node) => {
                     acks += 1;
-                    job.tell(&format!("==> {node}: acknowledged"));
+                    job.print_verbose(&format!("==> {node}: acknowledged"));
                 }
-                Said::Out(node, number) => {
+                ResultKey::Out(node, number) => {
                     let value = value(job, client, &format!("{folder}{node}/out/{number}")).await?;
-                    tell_output(job, node, &value);
+                    print_output(job, node, &value);
                 }
-                Said::Exit(node) => {
+                ResultKey::Exit(node) => {
                     let value = value(job, client, &format!("{folder}{node}/exit")).await?;
                     let code = String::from_utf8_lossy(&value).trim().to_owned();
                     exits += 1;
@@ -92,14 +92,14 @@ pub(super) async fn follow(job: &Job, client: &Client, folder: &str) -> Result<u
         }
     }
     println!("{exits} / {acks} node(s) completed / acknowledged");
-    job.tell(&format!("Completed in {:.2} seconds", started.elapsed().as_secs_f64()));
+    job.print_verbose(&format!("Completed in {:.2} seconds", started.elapsed().as_secs_f64()));
     Ok(if failures > 0 || exits < acks { EXIT_FAILED } else { 0 })
 }
 
 /// Each line with the node's name; no output at all is a sign of life.
-fn tell_output(job: &Job, node: &str, value: &[u8]) {
+fn print_output(job: &Job, node: &str, value: &[u8]) {
     if value.is_empty() {
-        job.tell(&format!("==> {node}: heartbeat received"));
+        job.print_verbose(&format!("==> {node}: heartbeat received"));
         return;
     }
     for line in String::from_utf8_lossy(value).split('\n') {
@@ -116,15 +116,18 @@ async fn value(job: &Job, client: &Client, key: &str) -> Result<Vec<u8>, Failure
 
 #[cfg(test)]
 mod tests {
-    use super::Said;
+    use super::ResultKey;
 
     #[test]
     fn keys_are_read_and_output_comes_before_the_end() {
-        assert_eq!(Said::of("n1/ack"), Some(Said::Ack("n1".to_owned())));
-        assert_eq!(Said::of("n1/out/0000a"), Some(Said::Out("n1".to_owned(), "0000a".to_owned())));
+        assert_eq!(ResultKey::of("n1/ack"), Some(ResultKey::Ack("n1".to_owned())));
+        assert_eq!(ResultKey::of("n1/out/0000a"), Some(ResultKey::Out("n1".to_owned(), "0000a".to_owned())));
         for other in ["job", "n1/", "n1/other", "n1/other/x", ""] {
-            assert_eq!(Said::of(other), None, "{other}");
+            assert_eq!(ResultKey::of(other), None, "{other}");
         }
-        assert!(Said::of("z/ack") < Said::of("a/out/00000") && Said::of("z/out/00001") < Said::of("a/exit"));
+        assert!(
+            ResultKey::of("z/ack") < ResultKey::of("a/out/00000")
+                && ResultKey::of("z/out/00001") < ResultKey::of("a/exit")
+        );
     }
 }

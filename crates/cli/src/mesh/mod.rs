@@ -1,6 +1,6 @@
 //! The commands of the mesh: `consul config`, `consul connect` and `consul intention`.
 
-pub mod authority;
+pub mod ca;
 mod catalog_proxy;
 pub mod config;
 pub mod envoy;

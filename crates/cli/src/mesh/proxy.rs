@@ -115,7 +115,7 @@ async fn run_until_stopped(
     let Some(registration) = registration else { return run.await.map_err(|error| error.to_string()) };
     let ended = tokio::select! {
         ended = run => ended.map_err(|error| error.to_string()),
-        () = registration.keep() => Ok(()),
+        () = registration.maintain() => Ok(()),
     };
     registration.end().await;
     ended

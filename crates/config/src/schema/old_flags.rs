@@ -7,11 +7,11 @@ pub struct OldFlag {
     pub flag: &'static str,
     /// Description for `consul agent -h`.
     pub doc: &'static str,
-    meaning: Meaning,
+    meaning: FlagEffect,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Meaning {
+enum FlagEffect {
     /// The flag that replaced it.
     Flag(&'static str),
     /// An argument of a provider in `-retry-join`.
@@ -19,7 +19,7 @@ enum Meaning {
 }
 
 const fn argument(flag: &'static str, doc: &'static str, provider: &'static str, name: &'static str) -> OldFlag {
-    OldFlag { flag, doc, meaning: Meaning::Argument(provider, name) }
+    OldFlag { flag, doc, meaning: FlagEffect::Argument(provider, name) }
 }
 
 const AWS: &str = "Old form of -retry-join \"provider=aws ...\".";
@@ -28,7 +28,7 @@ const GCE: &str = "Old form of -retry-join \"provider=gce ...\".";
 
 /// The rows.
 pub static OLD_FLAGS: &[OldFlag] = &[
-    OldFlag { flag: "dc", doc: "Old name of -datacenter.", meaning: Meaning::Flag("datacenter") },
+    OldFlag { flag: "dc", doc: "Old name of -datacenter.", meaning: FlagEffect::Flag("datacenter") },
     argument("retry-join-azure-tag-name", AZURE, "azure", "tag_name"),
     argument("retry-join-azure-tag-value", AZURE, "azure", "tag_value"),
     argument("retry-join-ec2-region", AWS, "aws", "region"),
@@ -46,9 +46,9 @@ pub(crate) fn replace_old_flags(given: &[(String, String)]) -> Vec<(String, Stri
     for (flag, value) in given {
         match OLD_FLAGS.iter().find(|row| row.flag == flag).map(|row| row.meaning) {
             None => flags.push((flag.clone(), value.clone())),
-            Some(Meaning::Flag(new)) => flags.push((new.to_owned(), value.clone())),
-            Some(Meaning::Argument(..)) if value.is_empty() => {}
-            Some(Meaning::Argument(provider, name)) => {
+            Some(FlagEffect::Flag(new)) => flags.push((new.to_owned(), value.clone())),
+            Some(FlagEffect::Argument(..)) if value.is_empty() => {}
+            Some(FlagEffect::Argument(provider, name)) => {
                 let provider = format!("provider={provider}");
                 let argument = format!(" {name}={value:?}");
                 let entry = flags.iter_mut().find(|(flag, text)| flag == "retry-join" && text.starts_with(&provider));
@@ -93,8 +93,8 @@ mod tests {
         for row in OLD_FLAGS {
             assert!(setting_of_flag(row.flag).is_none(), "{}", row.flag);
             match row.meaning {
-                Meaning::Flag(new) => assert!(setting_of_flag(new).is_some(), "{new}"),
-                Meaning::Argument(provider, name) => {
+                FlagEffect::Flag(new) => assert!(setting_of_flag(new).is_some(), "{new}"),
+                FlagEffect::Argument(provider, name) => {
                     let entry = Provider::parse(&format!("provider={provider} {name}=x")).expect("a provider");
                     assert_eq!(entry.problem(), None);
                 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-/// A setting that Consul has under another name now.
+/// A setting that has another name now.
 #[derive(Clone, Copy, Debug)]
 pub struct Renamed {
     /// The old name.
@@ -32,6 +32,7 @@ pub static RENAMED: &[Renamed] = &[
     with("retry_join_azure", "retry_join", |given| provider("azure", given)),
     same("http_api_response_headers", "http_config.response_headers"),
     same("disable_hostname", "telemetry.disable_hostname"),
+    same("mass_failure_brake_percent", "mass_failure_limit_percent"),
     same("dogstatsd_addr", "telemetry.dogstatsd_addr"),
     same("dogstatsd_tags", "telemetry.dogstatsd_tags"),
     same("statsd_addr", "telemetry.statsd_address"),

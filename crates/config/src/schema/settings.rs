@@ -217,7 +217,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "Half-life of the penalty for checks that change their status often; 0s disables damping.",
     ),
     row(
-        "mass_failure_brake_percent",
+        "mass_failure_limit_percent",
         Int,
         "0",
         "Limit on nodes marked critical per minute, as a percentage of live nodes; 0 disables it.",

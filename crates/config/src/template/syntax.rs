@@ -196,10 +196,10 @@ fn pipeline(text: &str) -> Result<Pipeline, TemplateError> {
     Ok(Pipeline { source: text.trim().to_owned(), calls })
 }
 
-type Letters<'a> = std::iter::Peekable<std::str::Chars<'a>>;
+type CharStream<'a> = std::iter::Peekable<std::str::Chars<'a>>;
 
 /// Reads calls up to the end or a closing parenthesis; `None` if one of them is empty or a quote is not closed.
-fn calls(letters: &mut Letters<'_>, depth: usize) -> Option<Vec<Vec<Term>>> {
+fn calls(letters: &mut CharStream<'_>, depth: usize) -> Option<Vec<Vec<Term>>> {
     let mut calls = vec![Vec::new()];
     while let Some(letter) = letters.next_if(|letter| *letter != ')') {
         let term = match letter {
@@ -222,7 +222,7 @@ fn calls(letters: &mut Letters<'_>, depth: usize) -> Option<Vec<Vec<Term>>> {
 }
 
 /// The rest of a quoted text. Between double quotes a backslash keeps the quote and the backslash behind it.
-fn quoted(letters: &mut Letters<'_>, quote: char) -> Option<String> {
+fn quoted(letters: &mut CharStream<'_>, quote: char) -> Option<String> {
     let mut text = String::new();
     loop {
         match letters.next()? {
@@ -235,7 +235,7 @@ fn quoted(letters: &mut Letters<'_>, quote: char) -> Option<String> {
     }
 }
 
-fn word(letters: &mut Letters<'_>, first: char) -> Term {
+fn word(letters: &mut CharStream<'_>, first: char) -> Term {
     let mut word = String::from(first);
     while let Some(letter) = letters.next_if(|letter| !letter.is_whitespace() && !"|()\"`".contains(*letter)) {
         word.push(letter);

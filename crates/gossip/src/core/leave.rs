@@ -1,7 +1,7 @@
 //! End of memberships: leave, force-leave, reap and prune.
 
 use super::peer::Swim;
-use super::{CommandError, GossipCore, Leaving, Life, Output, Timer};
+use super::{CommandError, GossipCore, Leaving, Lifecycle, Output, Timer};
 use crate::member::{PoolEvent, Status};
 use crate::time::Time;
 use crate::wire::serf::{Intent, SerfMessage};
@@ -17,9 +17,9 @@ impl GossipCore {
     pub fn leave(&mut self, now: Time) {
         self.now = now;
         match self.life {
-            Life::Alive => {}
-            Life::Leaving(_) => return,
-            Life::Left => {
+            Lifecycle::Alive => {}
+            Lifecycle::Leaving(_) => return,
+            Lifecycle::Left => {
                 self.out.push(Output::LeaveDone);
                 return;
             }
@@ -29,7 +29,7 @@ impl GossipCore {
         me.status = Status::Leaving;
         me.status_ltime = intent.ltime;
         let id = self.broadcast_intent(&SerfMessage::Leave(intent));
-        self.life = Life::Leaving(Leaving::Intent(id, now + self.broadcast_deadline()));
+        self.life = Lifecycle::Leaving(Leaving::Intent(id, now + self.broadcast_deadline()));
         self.check_waits();
     }
 
@@ -55,22 +55,22 @@ impl GossipCore {
         let over = |id, deadline| alone || now >= deadline || !queue.contains(id);
         let (done, waiting): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.forced).into_iter().partition(|(_, id, end)| over(*id, *end));
-        let intent_sent = matches!(self.life, Life::Leaving(Leaving::Intent(id, end)) if over(id, end));
+        let intent_sent = matches!(self.life, Lifecycle::Leaving(Leaving::Intent(id, end)) if over(id, end));
         self.forced = waiting;
         self.out.extend(done.into_iter().map(|(node, ..)| Output::ForceLeaveDone { node }));
         if intent_sent {
             self.leave_swim(alone);
-        } else if let Life::Leaving(Leaving::Obituary(id, end)) = self.life {
+        } else if let Lifecycle::Leaving(Leaving::Obituary(id, end)) = self.life {
             if now >= end || !self.queues.swim.contains(id) {
-                self.life = Life::Leaving(Leaving::Delay);
+                self.life = Lifecycle::Leaving(Leaving::Delay);
                 self.arm(self.timing.leave_delay, Timer::Waits);
                 return;
             }
-        } else if self.life == Life::Leaving(Leaving::Delay) {
+        } else if self.life == Lifecycle::Leaving(Leaving::Delay) {
             self.left();
             return;
         }
-        if !self.forced.is_empty() || matches!(self.life, Life::Leaving(_)) {
+        if !self.forced.is_empty() || matches!(self.life, Lifecycle::Leaving(_)) {
             self.arm(WAIT_STEP, Timer::Waits);
         }
     }
@@ -89,7 +89,7 @@ impl GossipCore {
         }
         let id = self.queues.swim.push(Some(name), bytes);
         self.arm_gossip();
-        self.life = Life::Leaving(Leaving::Obituary(id, now + self.broadcast_deadline()));
+        self.life = Lifecycle::Leaving(Leaving::Obituary(id, now + self.broadcast_deadline()));
     }
 
     fn left(&mut self) {
@@ -98,7 +98,7 @@ impl GossipCore {
         me.status = Status::Left;
         me.gone_since = now;
         let member = me.member();
-        self.life = Life::Left;
+        self.life = Lifecycle::Left;
         self.emit(PoolEvent::Leave(member));
         self.out.push(Output::LeaveDone);
     }

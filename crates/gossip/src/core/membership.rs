@@ -1,7 +1,7 @@
 //! SWIM membership: handling of `alive`, `suspect` and `dead` messages, ordered by incarnation.
 
 use super::peer::{Peer, Swim, same_id};
-use super::{GossipCore, Life, Timer};
+use super::{GossipCore, Lifecycle, Timer};
 use crate::limits::{INCARNATION_JUMP_MAX, MEMBERS_MAX, REJOIN_NOTICES_MAX};
 use crate::member::PoolEvent;
 use crate::suspicion::Suspicion;
@@ -60,7 +60,7 @@ impl GossipCore {
             _ => alive.incarnation > peer.incarnation && same_id(&peer.tags, tags),
         };
         if !free && !same_id(&peer.tags, tags) {
-            self.tell_conflict(&alive.node, alive.addr);
+            self.report_conflict(&alive.node, alive.addr);
         }
         free
     }
@@ -102,7 +102,7 @@ impl GossipCore {
     }
 
     fn on_alive_self(&mut self, alive: &Alive, tags: &Tags) {
-        if self.life != Life::Alive {
+        if self.life != Lifecycle::Alive {
             return;
         }
         let me = self.me();
@@ -118,7 +118,7 @@ impl GossipCore {
         } else if same_id(&me.tags, tags) {
             self.rejoin_from(alive);
         } else {
-            self.tell_conflict(&alive.node, alive.addr);
+            self.report_conflict(&alive.node, alive.addr);
             self.call_vote(alive.addr);
         }
     }
@@ -159,13 +159,13 @@ impl GossipCore {
     }
 
     pub(super) fn insist_again(&mut self) {
-        if self.life == Life::Alive && self.now <= self.insist_until {
+        if self.life == Lifecycle::Alive && self.now <= self.insist_until {
             self.announce_self();
             self.arm(self.timing.dead_reclaim / INSISTENCE, Timer::Insist);
         }
     }
 
-    fn tell_conflict(&mut self, name: &str, claimed: SocketAddr) {
+    fn report_conflict(&mut self, name: &str, claimed: SocketAddr) {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(name) else { return };
         if peer.conflict_told.is_some_and(|told| now - told < CONFLICT_PAUSE) {
@@ -202,7 +202,7 @@ impl GossipCore {
         }
         let name = peer.name.clone();
         if name == self.name {
-            if self.life == Life::Alive {
+            if self.life == Lifecycle::Alive {
                 self.refute(suspect.incarnation);
             }
             return;
@@ -238,7 +238,7 @@ impl GossipCore {
     pub(super) fn on_dead(&mut self, dead: &Accusation) {
         self.tally.dead += 1;
         let now = self.now;
-        let alive = self.life == Life::Alive;
+        let alive = self.life == Lifecycle::Alive;
         let Some(peer) = self.peers.get_mut(dead.node.as_str()) else { return };
         let stale = dead.incarnation < peer.incarnation;
         if stale || forged(dead.incarnation, peer) || !peer.swim.is_up() {

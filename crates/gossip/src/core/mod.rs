@@ -3,6 +3,7 @@
 
 mod admission;
 mod conflict;
+mod dissemination;
 mod encryption;
 mod ids;
 mod keys;
@@ -13,7 +14,6 @@ mod peer;
 mod probe;
 mod query;
 mod serf;
-mod spread;
 mod streams;
 
 pub use admission::Admission;
@@ -38,7 +38,7 @@ use crate::intents::RecentIntents;
 use crate::lamport::LamportClock;
 use crate::limits::{META_BYTES_MAX, QUERIES_MAX, QUERY_BYTES_MAX, USER_EVENT_BYTES_MAX};
 use crate::member::{Member, PoolEvent, Status};
-use crate::tally::Tally;
+use crate::statistics::Statistics;
 use crate::time::Time;
 use crate::timing::Timing;
 use crate::wire::serf::{Query, SerfMessage, UserEvent};
@@ -46,7 +46,7 @@ use crate::wire::swim::Message;
 use crate::wire::tags::Tags;
 use crate::wire::{WireError, packet};
 use ids::NodeIds;
-use own_queries::Asked;
+use own_queries::PendingQuery;
 use peer::{Peer, Swim};
 
 /// Identity of this node.
@@ -152,7 +152,7 @@ pub enum CommandError {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Life {
+enum Lifecycle {
     Alive,
     Leaving(Leaving),
     Left,
@@ -205,7 +205,7 @@ pub struct GossipCore {
     timing: Timing,
     rng: SmallRng,
     now: Time,
-    life: Life,
+    life: Lifecycle,
     peers: BTreeMap<Arc<str>, Peer>,
     ids: NodeIds,
     /// Names of all peers known to the SWIM layer, in probe order.
@@ -219,7 +219,7 @@ pub struct GossipCore {
     intents: RecentIntents,
     events: EventBuffer,
     queries: QueryBuffer,
-    asked: BTreeMap<QueryId, Asked>,
+    asked: BTreeMap<QueryId, PendingQuery>,
     next_query: u64,
     /// Query ID of the vote on this node's name, and the address of the other node.
     vote: Option<QueryId>,
@@ -243,7 +243,7 @@ pub struct GossipCore {
     out: Vec<Output>,
     changed: bool,
     snapshot: Arc<Vec<Arc<Member>>>,
-    tally: Tally,
+    tally: Statistics,
 }
 
 impl GossipCore {
@@ -260,7 +260,7 @@ impl GossipCore {
             timing: config.timing.clone(),
             rng: SmallRng::seed_from_u64(config.seed),
             now,
-            life: Life::Alive,
+            life: Lifecycle::Alive,
             peers: BTreeMap::from([(name.clone(), me)]),
             ids: NodeIds::default(),
             order: vec![name.clone()],
@@ -296,7 +296,7 @@ impl GossipCore {
             out: Vec::new(),
             changed: true,
             snapshot: Arc::new(Vec::new()),
-            tally: Tally { alive: 1, ..Tally::default() },
+            tally: Statistics { alive: 1, ..Statistics::default() },
         };
         core.start_timers();
         core.emit(PoolEvent::Join(core.local()));
@@ -432,7 +432,7 @@ impl GossipCore {
     }
 
     /// Returns the statistics since the last call.
-    pub fn take_tally(&mut self) -> Tally {
+    pub fn take_tally(&mut self) -> Statistics {
         std::mem::take(&mut self.tally)
     }
 
@@ -461,7 +461,7 @@ impl GossipCore {
     pub fn set_tags(&mut self, now: Time, tags: &BTreeMap<String, String>) -> Result<(), CommandError> {
         self.now = now;
         let tags = checked_tags(tags)?;
-        if self.life != Life::Alive {
+        if self.life != Lifecycle::Alive {
             return Err(CommandError::Leaving);
         }
         let me = self.me_mut();

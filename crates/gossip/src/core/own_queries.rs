@@ -49,7 +49,7 @@ pub struct QueryResponses {
 
 /// Query in progress.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct PendingQuery {
     query: Query,
     wanted: usize,
     end: Time,
@@ -87,7 +87,7 @@ impl GossipCore {
         let id = QueryId(self.next_query);
         let end = now + timeout;
         let answers = QueryResponses { asked, ..QueryResponses::default() };
-        self.asked.insert(id, Asked { query: query.clone(), wanted, end, answers });
+        self.asked.insert(id, PendingQuery { query: query.clone(), wanted, end, answers });
         self.arm(timeout / 2, Timer::QueryAgain(id));
         self.arm(timeout, Timer::QueryEnd(id));
         self.queries.note(query.ltime, query.id, self.clocks.query.time());
@@ -104,7 +104,7 @@ impl GossipCore {
 
     /// Handles a response or an acknowledgment. Late and repeated ones are ignored.
     pub(super) fn on_query_response(&mut self, response: QueryResponse) {
-        let fits = |asked: &Asked| asked.query.ltime == response.ltime && asked.query.id == response.id;
+        let fits = |asked: &PendingQuery| asked.query.ltime == response.ltime && asked.query.id == response.id;
         let Some((&id, asked)) = self.asked.iter_mut().find(|(_, asked)| fits(asked)) else { return };
         let answers = &mut asked.answers;
         if response.flags & 1 != 0 {

@@ -1,6 +1,6 @@
 //! State of a node in the pool, including this one.
 
-use crate::coordinate::Vicinity;
+use crate::coordinate::LatencySamples;
 use crate::member::{Member, Status};
 use crate::suspicion::Suspicion;
 use crate::time::Time;
@@ -42,7 +42,7 @@ pub(super) struct Peer {
     /// Time at which the member failed or left.
     pub(super) gone_since: Time,
     pub(super) conflict_told: Option<Time>,
-    pub(super) vicinity: Option<Box<Vicinity>>,
+    pub(super) vicinity: Option<Box<LatencySamples>>,
 }
 
 impl Deref for Peer {

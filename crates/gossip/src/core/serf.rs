@@ -1,6 +1,6 @@
 //! The Serf layer: intents, statuses and user events, ordered by Lamport time.
 
-use super::{GossipCore, Life};
+use super::{GossipCore, Lifecycle};
 use crate::intents::IntentKind;
 use crate::member::{PoolEvent, Status};
 use crate::wire::serf::{Intent, SerfMessage, State, UserEvent};
@@ -88,7 +88,7 @@ impl GossipCore {
             return false;
         }
         let name = peer.name.clone();
-        if name == self.name && self.life == Life::Alive {
+        if name == self.name && self.life == Lifecycle::Alive {
             // The intent is outdated or forged; a newer join overrides it.
             self.broadcast_join();
             return false;

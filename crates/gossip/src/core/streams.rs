@@ -2,7 +2,7 @@
 //! fallback of a probe.
 
 use super::peer::Swim;
-use super::{GossipCore, Life, Output, StreamId, Timer};
+use super::{GossipCore, Lifecycle, Output, StreamId, Timer};
 use crate::limits::STREAMS_MAX;
 use crate::member::Status;
 use crate::time::Time;
@@ -162,7 +162,7 @@ impl GossipCore {
         self.arm(self.timing.push_pull_scaled(self.order.len()), Timer::PushPull);
         let me = self.name.clone();
         let partner = self.random_peers(1, |peer| peer.swim == Swim::Alive && peer.name != me);
-        if let (Some(to), Life::Alive) = (partner.first(), self.life) {
+        if let (Some(to), Lifecycle::Alive) = (partner.first(), self.life) {
             self.push_pull_with(*to, false);
         }
     }
@@ -178,7 +178,7 @@ impl GossipCore {
         self.arm(self.timing.reconnect_interval, Timer::Reconnect);
         let failed: Vec<SocketAddr> =
             self.peers.values().filter(|p| p.status == Status::Failed).map(|p| p.addr).collect();
-        if failed.is_empty() || self.life != Life::Alive {
+        if failed.is_empty() || self.life != Lifecycle::Alive {
             return;
         }
         let alive = self.peers.values().filter(|p| p.status == Status::Alive).count().max(1);

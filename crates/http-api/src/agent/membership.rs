@@ -13,7 +13,7 @@ use serde_json::json;
 use serf::{Pool, join as joining, member_tags};
 
 use super::checks::filter_of;
-use super::facts::{AgentFacts, StatGroups};
+use super::context::{AgentContext, StatGroups};
 use super::{done, tail_text};
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
@@ -44,7 +44,7 @@ pub async fn self_view(call: &Call<'_>) -> Answer {
     }))
 }
 
-fn stats(facts: &AgentFacts) -> StatGroups {
+fn stats(facts: &AgentContext) -> StatGroups {
     let pairs = |pairs: &[(&str, String)]| -> TextMap {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect()
     };

@@ -3,7 +3,7 @@
 mod authorize;
 mod checks;
 mod content_hash;
-mod facts;
+mod context;
 mod membership;
 mod metrics;
 mod services;
@@ -13,7 +13,7 @@ mod tests;
 mod views;
 
 pub use checks::{checks, deregister_check, register_check, set_check, update_check};
-pub use facts::{AgentFacts, Identity, StatGroups};
+pub use context::{AgentContext, Identity, StatGroups};
 pub use membership::{force_leave, join, leave, members, reload, self_view, version};
 pub use metrics::{host, log_level, metrics, metrics_stream, monitor, set_log_level};
 pub use services::{

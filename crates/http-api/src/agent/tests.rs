@@ -10,7 +10,7 @@ use http::{Request, StatusCode};
 use crate::HttpState;
 use crate::control::ControlRequest;
 use crate::dispatch::answer;
-use crate::lone::Lone;
+use crate::standalone::StandaloneAgent;
 
 async fn ask(state: &Arc<HttpState>, method: &str, path: &str, body: &str) -> (u16, String) {
     let request = Request::builder()
@@ -128,7 +128,7 @@ const STORY: &[(&str, &str, &str, u16, &str)] = &[
 
 #[tokio::test]
 async fn the_agent_endpoints_respond_like_consul() {
-    let agent = Lone::start().await;
+    let agent = StandaloneAgent::start().await;
     for (method, path, body, status, text) in STORY {
         let answer = ask(&agent.state, method, path, body).await;
         assert_eq!(answer, (*status, (*text).to_owned()), "{method} {path} {body}");
@@ -137,7 +137,7 @@ async fn the_agent_endpoints_respond_like_consul() {
 
 #[tokio::test]
 async fn a_hash_query_waits_for_a_change_of_the_service() {
-    let agent = Lone::start().await;
+    let agent = StandaloneAgent::start().await;
     ask(&agent.state, "PUT", "service/register", r#"{"Name":"web","Port":1}"#).await;
     let (_, before) = ask(&agent.state, "GET", "service/web", "").await;
     let after = before.split(r#""ContentHash":""#).nth(1).expect("a hash");
@@ -155,7 +155,7 @@ async fn a_hash_query_waits_for_a_change_of_the_service() {
 
 #[tokio::test]
 async fn self_and_members_identify_the_agent() {
-    let agent = Lone::start().await;
+    let agent = StandaloneAgent::start().await;
     let (status, text) = ask(&agent.state, "GET", "self", "").await;
     assert_eq!(status, 200);
     let shown: serde_json::Value = serde_json::from_str(&text).expect("JSON");
@@ -173,7 +173,7 @@ async fn self_and_members_identify_the_agent() {
 
 #[tokio::test]
 async fn leave_and_reload_are_sent_to_the_agent() {
-    let mut agent = Lone::start().await;
+    let mut agent = StandaloneAgent::start().await;
     let state = Arc::clone(&agent.state);
     let asked = tokio::spawn(async move {
         let refused = ask(&state, "PUT", "reload", "").await;

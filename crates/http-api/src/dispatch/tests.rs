@@ -4,8 +4,8 @@ use super::*;
 
 fn route_of(path: &str) -> Option<(&'static str, String)> {
     match find(path.as_bytes()) {
-        Found::Route(route, tail) => Some((route.pattern, String::from_utf8_lossy(tail).into_owned())),
-        Found::AddSlash | Found::Nothing => None,
+        RouteMatch::Route(route, tail) => Some((route.pattern, String::from_utf8_lossy(tail).into_owned())),
+        RouteMatch::AddSlash | RouteMatch::Nothing => None,
     }
 }
 
@@ -17,7 +17,7 @@ fn path_suffixes_follow_the_pattern() {
     assert_eq!(route_of("/v1/catalog/nodes/"), None);
     assert_eq!(route_of("/v1/nope"), None);
     assert_eq!(route_of("/v2/kv/a"), None);
-    assert!(matches!(find(b"/v1/kv"), Found::AddSlash));
+    assert!(matches!(find(b"/v1/kv"), RouteMatch::AddSlash));
 }
 
 #[test]

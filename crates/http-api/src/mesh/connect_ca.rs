@@ -6,14 +6,14 @@ use model::{CaRoot, Json};
 use server::request::{CaChange, MeshQuery, MeshWrite, Query};
 use tokio::time::Instant;
 
-use super::{ask, look};
+use super::{ask, read_json};
 use crate::decode::{Shape, Struct, alias, decode, field};
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
 
 /// Returns the roots if the mesh is enabled.
 async fn known(call: &Call<'_>) -> Result<Option<Json>, Failure> {
-    let roots = look(call, MeshQuery::CaRoots).await?;
+    let roots = read_json(call, MeshQuery::CaRoots).await?;
     let active = roots.as_ref().and_then(|roots| roots.get("ActiveRootID")).and_then(Json::as_str);
     if active.is_none_or(str::is_empty) { Ok(None) } else { Ok(roots) }
 }
@@ -36,7 +36,7 @@ pub async fn roots(call: &mut Call<'_>) -> Answer {
 
 /// Returns the root certificates in PEM format.
 async fn certificates(call: &Call<'_>) -> Answer {
-    let roots = look(call, MeshQuery::CaRoots).await?.and_then(|mut roots| roots.get_mut("Roots").map(Json::take));
+    let roots = read_json(call, MeshQuery::CaRoots).await?.and_then(|mut roots| roots.get_mut("Roots").map(Json::take));
     let roots: Vec<CaRoot> = serde_json::from_value(roots.unwrap_or_default())
         .map_err(|error| Failure::internal(format!("invalid response from the servers: {error}")))?;
     let chain: String = roots

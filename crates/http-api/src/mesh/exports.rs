@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 use server::request::{MeshQuery, MeshWrite};
 
-use super::{ask, look};
+use super::{ask, read_json};
 use crate::decode::{Shape, Struct, decode, field};
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
@@ -60,7 +60,7 @@ pub async fn assign_virtual_ips(call: &mut Call<'_>) -> Answer {
     let service = ServiceName::new(given.service);
     for _ in 0..ATTEMPTS_MAX {
         let query = MeshQuery::VirtualIpChange { service: service.clone(), addresses: addresses.clone() };
-        let Some(holders) = look(call, query).await? else {
+        let Some(holders) = read_json(call, query).await? else {
             return Reply::json_of(&json!({"Found": false, "UnassignedFrom": null}));
         };
         let holders: Vec<String> = Vec::deserialize(holders)

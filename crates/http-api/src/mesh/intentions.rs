@@ -9,7 +9,7 @@ use serde_json::json;
 use server::request::{IntentionCheck, MeshQuery, MeshWrite};
 use uuid::Uuid;
 
-use super::{ask, look};
+use super::{ask, read_json};
 use crate::decode::{Shape, Struct, decode, field};
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
@@ -208,7 +208,7 @@ pub async fn check(call: &mut Call<'_>) -> Answer {
     }
     let check =
         IntentionCheck { source: split_name(source)?, destination: split_name(destination)?, is_for_admission: false };
-    let verdict = look(call, MeshQuery::IntentionCheck(check)).await?;
+    let verdict = read_json(call, MeshQuery::IntentionCheck(check)).await?;
     Reply::json_of(&json!({"Allowed": is_allowed(call, verdict.as_ref())}))
 }
 
@@ -254,7 +254,7 @@ pub async fn authorize(call: &mut Call<'_>) -> Answer {
     };
     let destination = (DEFAULT_NAMESPACE.to_owned(), given.target);
     let check = IntentionCheck { source, destination, is_for_admission: true };
-    let verdict = look(call, MeshQuery::IntentionCheck(check)).await?;
+    let verdict = read_json(call, MeshQuery::IntentionCheck(check)).await?;
     let decisive = verdict.as_ref().and_then(|verdict| verdict.get("Decisive")).and_then(Json::as_str);
     let reason = match decisive {
         Some(intention) => format!("Matched intention: {intention}"),

@@ -19,7 +19,7 @@ async fn ask(call: &Call<'_>, query: MeshQuery) -> Result<(ReadMeta, Option<Repl
 }
 
 /// Reads an object as parsed JSON.
-async fn look(call: &Call<'_>, query: MeshQuery) -> Result<Option<Json>, Failure> {
+async fn read_json(call: &Call<'_>, query: MeshQuery) -> Result<Option<Json>, Failure> {
     let mut options = call.read_options()?;
     options.form = Form::Rows;
     match call.read(options, Query::Mesh(query)).await?.1 {

@@ -2,7 +2,7 @@
 
 /// Returns the first `limit` bytes, with a note if the text was truncated. Used for TTL and HTTP checks.
 #[must_use]
-pub fn keep_first(text: &str, limit: usize) -> String {
+pub fn truncate(text: &str, limit: usize) -> String {
     if text.len() <= limit {
         return text.to_owned();
     }
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn short_output_is_kept_whole() {
-        assert_eq!(keep_first("abc", 3), "abc");
+        assert_eq!(truncate("abc", 3), "abc");
         let mut tail = Tail::new(3);
         tail.push(b"abc");
         assert_eq!(tail.into_noted_text(), "abc");
@@ -76,8 +76,8 @@ mod tests {
 
     #[test]
     fn long_output_says_what_is_missing() {
-        assert_eq!(keep_first("abcdef", 4), "abcd ... (captured 4 of 6 bytes)");
-        assert_eq!(keep_first("aää", 2), "a ... (captured 2 of 5 bytes)");
+        assert_eq!(truncate("abcdef", 4), "abcd ... (captured 4 of 6 bytes)");
+        assert_eq!(truncate("aää", 2), "a ... (captured 2 of 5 bytes)");
         let mut tail = Tail::new(4);
         for _ in 0..10_000 {
             tail.push(b"ab");

@@ -39,7 +39,7 @@ impl Drop for Group {
 }
 
 /// Result of a program that exited in time.
-pub struct Ended {
+pub struct ProgramResult {
     /// Exit status; `None` if it was killed by a signal.
     pub code: Option<i32>,
     /// End of its output.
@@ -68,7 +68,7 @@ pub fn status_of(code: Option<i32>) -> Status {
 ///
 /// # Errors
 /// If the program cannot be started or does not exit in time. The message is used as the check output.
-pub async fn execute(args: &[String], timeout: Duration, limit: usize) -> Result<Ended, String> {
+pub async fn execute(args: &[String], timeout: Duration, limit: usize) -> Result<ProgramResult, String> {
     let name = args.first().map_or("", String::as_str);
     let failed = |error: io::Error| format!("fork/exec {name}: {}", os_error_text(&error));
     let (mut child, mut printed) = start(args).map_err(failed)?;
@@ -83,7 +83,7 @@ pub async fn execute(args: &[String], timeout: Duration, limit: usize) -> Result
     };
     // Do not kill processes that the program left running on purpose. The ID of its group may also have been reused.
     group.0 = None;
-    Ok(Ended { code: ended.map_err(failed)?.code(), output })
+    Ok(ProgramResult { code: ended.map_err(failed)?.code(), output })
 }
 
 fn start(args: &[String]) -> io::Result<(Child, pipe::Receiver)> {

@@ -97,7 +97,7 @@ impl Events {
             match user_event::decode_payload(&event.payload, event.ltime) {
                 Some(event) if event.name == remote_exec::EVENT_NAME => {
                     if self.is_for_us(&event) {
-                        obey(exec.clone(), event);
+                        handle_exec_event(exec.clone(), event);
                     }
                 }
                 Some(event) if self.is_for_us(&event) => {
@@ -112,11 +112,11 @@ impl Events {
 }
 
 /// Runs a command of `consul exec`, if enabled. These events are not buffered.
-fn obey(exec: Option<Arc<RemoteExec>>, event: UserEvent) {
+fn handle_exec_event(exec: Option<Arc<RemoteExec>>, event: UserEvent) {
     match exec {
         Some(exec) => {
             tracing::debug!(target: "agent::exec", id = %event.id, "received remote exec event");
-            tokio::spawn(async move { exec.obey(&event.payload).await });
+            tokio::spawn(async move { exec.handle_exec_event(&event.payload).await });
         }
         None => tracing::info!(target: "agent::exec", id = %event.id, "ignoring remote exec event, disabled."),
     }

@@ -53,7 +53,7 @@ impl RemoteExec {
     }
 
     /// Runs the command of an event. Returns after the command has exited and its result was written.
-    pub async fn obey(&self, payload: &[u8]) {
+    pub async fn handle_exec_event(&self, payload: &[u8]) {
         let Ok(call) = serde_json::from_slice::<Call>(payload) else {
             tracing::error!(target: "agent::exec", "invalid remote execution event");
             return;
@@ -67,8 +67,11 @@ impl RemoteExec {
             prefix => format!("{prefix}/{}", call.session),
         };
         let Some(program) = self.read(&format!("{folder}/job")).await else { return };
-        let place =
-            Place { exec: self, folder: format!("{folder}/{}", self.node), session: SessionId::new(&call.session) };
+        let place = ResultLocation {
+            exec: self,
+            folder: format!("{folder}/{}", self.node),
+            session: SessionId::new(&call.session),
+        };
         if !place.write("ack", Vec::new()).await {
             return;
         }
@@ -105,13 +108,13 @@ impl RemoteExec {
 }
 
 /// Location of the results of a command.
-struct Place<'a> {
+struct ResultLocation<'a> {
     exec: &'a RemoteExec,
     folder: String,
     session: SessionId,
 }
 
-impl Place<'_> {
+impl ResultLocation<'_> {
     /// Writes a key locked by the session. Returns false if this is no longer possible.
     async fn write(&self, name: &str, value: Vec<u8>) -> bool {
         let change = KvChange {

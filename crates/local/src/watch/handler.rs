@@ -145,7 +145,7 @@ impl Handler {
     ///
     /// # Errors
     /// If it cannot be started or fails.
-    pub async fn tell(&self, change: &Change, tls: &CheckTls) -> Result<String, String> {
+    pub async fn invoke(&self, change: &Change, tls: &CheckTls) -> Result<String, String> {
         match self {
             Self::Program(args) => {
                 let mut command = command(args, change.index);

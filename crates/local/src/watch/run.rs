@@ -85,7 +85,7 @@ async fn follow(mut follower: Follower, handler: Handler, tls: Arc<CheckTls>) {
         match follower.next().await {
             Ok(change) => {
                 failures = 0;
-                match handler.tell(&change, &tls).await {
+                match handler.invoke(&change, &tls).await {
                     Ok(said) => tracing::debug!(target: "agent::watch", said, "watch handler output"),
                     Err(error) => tracing::error!(target: "agent::watch", error, "Failed to run watch handler"),
                 }

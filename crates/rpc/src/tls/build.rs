@@ -12,14 +12,14 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::expiry::Shown;
-use super::{Current, Given, Role};
+use super::expiry::PresentedCertificate;
+use super::{Current, Role, RuntimeCertificates};
 
 /// Certificate chain and private key.
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 /// Creates all TLS configurations of the agent.
-pub(super) fn all(role: &Role, settings: &Tls, given: &Given) -> Result<Current, TlsError> {
+pub(super) fn all(role: &Role, settings: &Tls, given: &RuntimeCertificates) -> Result<Current, TlsError> {
     let mut current = Current::default();
     let mut http_config = |settings: &TlsProtocol, version: &[u8]| {
         if !settings.has_identity() && given.identity.is_none() {
@@ -47,9 +47,9 @@ fn names(settings: &Tls) -> Names {
 }
 
 /// Creates the client configuration for a server that does not need a client certificate.
-pub(super) fn without_identity(settings: &Tls, given: &Given) -> Result<ClientConfig, TlsError> {
+pub(super) fn without_identity(settings: &Tls, given: &RuntimeCertificates) -> Result<ClientConfig, TlsError> {
     let rpc = TlsProtocol { cert_file: None, key_file: None, ..settings.internal_rpc.clone() };
-    let authorities = Given { of_servers: given.of_servers.clone(), ..Given::default() };
+    let authorities = RuntimeCertificates { of_servers: given.of_servers.clone(), ..RuntimeCertificates::default() };
     client_config(&rpc, names(settings), &authorities, &mut Vec::new())
 }
 
@@ -74,7 +74,11 @@ pub(super) fn authorities(settings: &TlsProtocol, more: &[CertificateDer<'static
     Ok(found)
 }
 
-fn identity(settings: &TlsProtocol, given: &Given, shown: &mut Vec<Shown>) -> Result<Option<Identity>, TlsError> {
+fn identity(
+    settings: &TlsProtocol,
+    given: &RuntimeCertificates,
+    shown: &mut Vec<PresentedCertificate>,
+) -> Result<Option<Identity>, TlsError> {
     let (cert, key): (&Path, &Path) = match (&settings.cert_file, &settings.key_file) {
         (None, None) => return Ok(given.identity.as_ref().map(|(chain, key)| (chain.clone(), key.clone_key()))),
         (Some(cert), Some(key)) => (cert, key),
@@ -84,7 +88,7 @@ fn identity(settings: &TlsProtocol, given: &Given, shown: &mut Vec<Shown>) -> Re
     if let Some(time) = chain.first().and_then(|first| validity(first))
         && shown.iter().all(|known| known.file != cert)
     {
-        shown.push(Shown { file: cert.to_owned(), time });
+        shown.push(PresentedCertificate { file: cert.to_owned(), time });
     }
     Ok(Some((chain, read_key(key)?)))
 }
@@ -108,8 +112,8 @@ fn unusable(settings: &TlsProtocol, error: &rustls::Error) -> TlsError {
 /// certificate from the configured authorities or from `agents`, and optionally clients without one.
 fn server_config(
     settings: &TlsProtocol,
-    (given, agents, accepts_no_client_cert): (&Given, &[CertificateDer<'static>], bool),
-    shown: &mut Vec<Shown>,
+    (given, agents, accepts_no_client_cert): (&RuntimeCertificates, &[CertificateDer<'static>], bool),
+    shown: &mut Vec<PresentedCertificate>,
 ) -> Result<ServerConfig, TlsError> {
     let provider = algorithms(settings)?;
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
@@ -127,8 +131,8 @@ fn server_config(
 fn client_config(
     settings: &TlsProtocol,
     names: Names,
-    given: &Given,
-    shown: &mut Vec<Shown>,
+    given: &RuntimeCertificates,
+    shown: &mut Vec<PresentedCertificate>,
 ) -> Result<ClientConfig, TlsError> {
     let provider = algorithms(settings)?;
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))

@@ -14,7 +14,7 @@ const WARN_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Certificate that the agent presents.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Shown {
+pub(super) struct PresentedCertificate {
     /// File of the certificate.
     pub file: PathBuf,
     /// Validity period.
@@ -26,7 +26,7 @@ fn now() -> i64 {
 }
 
 /// Returns the remaining lifetime of the certificate that expires first.
-pub(super) fn soonest(shown: &[Shown]) -> Option<Duration> {
+pub(super) fn soonest(shown: &[PresentedCertificate]) -> Option<Duration> {
     let now = now();
     shown.iter().map(|it| it.time.left(now)).min()
 }
@@ -38,12 +38,12 @@ fn is_near(time: Validity, now: i64) -> bool {
 
 /// Logs a warning for each certificate that expires soon, at most once per [`WARN_INTERVAL`]. `warned` is the time of
 /// the last warning.
-pub(super) fn warn(shown: &[Shown], warned: &mut Option<Instant>) {
+pub(super) fn warn(shown: &[PresentedCertificate], warned: &mut Option<Instant>) {
     if warned.is_some_and(|at| at.elapsed() < WARN_INTERVAL) {
         return;
     }
     let now = now();
-    for Shown { file, time } in shown.iter().filter(|it| is_near(it.time, now)) {
+    for PresentedCertificate { file, time } in shown.iter().filter(|it| is_near(it.time, now)) {
         *warned = Some(Instant::now());
         let left = humantime::format_duration(time.left(now));
         tracing::warn!(

@@ -24,7 +24,7 @@ mod rpc;
 pub use reason::reason;
 pub use rpc::Dial;
 
-use expiry::Shown;
+use expiry::PresentedCertificate;
 
 /// Interval at which the files are checked for changes.
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ pub struct Role {
 
 /// Certificates and authorities received at run time, in addition to the files.
 #[derive(Debug, Default)]
-pub struct Given {
+pub struct RuntimeCertificates {
     /// Certificate chain and private key. A certificate from the files takes precedence.
     pub identity: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
     /// Certificate authorities for server certificates.
@@ -58,7 +58,7 @@ pub struct Given {
 pub struct AgentTls {
     role: Role,
     settings: ArcSwap<Tls>,
-    given: ArcSwap<Given>,
+    given: ArcSwap<RuntimeCertificates>,
     current: ArcSwap<Current>,
     seen: Mutex<Vec<Stamp>>,
 }
@@ -70,7 +70,7 @@ struct Current {
     grpc: Option<Arc<ServerConfig>>,
     rpc_in: Option<Arc<ServerConfig>>,
     rpc_out: Option<Arc<ClientConfig>>,
-    shown: Vec<Shown>,
+    shown: Vec<PresentedCertificate>,
 }
 
 /// Version of a file: its path, size and modification time.
@@ -83,7 +83,7 @@ impl AgentTls {
     /// Returns an error if a file is invalid.
     pub fn load(role: Role, settings: &Tls) -> Result<Arc<Self>, TlsError> {
         let seen = Mutex::new(stamps(settings));
-        let given = Given::default();
+        let given = RuntimeCertificates::default();
         let current = ArcSwap::from_pointee(build::all(&role, settings, &given)?);
         let (settings, given) = (ArcSwap::from_pointee(settings.clone()), ArcSwap::from_pointee(given));
         Ok(Arc::new(Self { role, settings, given, current, seen }))
@@ -93,7 +93,7 @@ impl AgentTls {
     #[must_use]
     pub fn off() -> Arc<Self> {
         let (settings, current) = (ArcSwap::from_pointee(Tls::default()), ArcSwap::from_pointee(Current::default()));
-        let (role, given) = (Role::default(), ArcSwap::from_pointee(Given::default()));
+        let (role, given) = (Role::default(), ArcSwap::from_pointee(RuntimeCertificates::default()));
         Arc::new(Self { role, settings, given, current, seen: Mutex::default() })
     }
 
@@ -101,7 +101,7 @@ impl AgentTls {
     ///
     /// # Errors
     /// Returns an error if they are invalid. In this case nothing changes.
-    pub fn give(&self, given: Given) -> Result<(), TlsError> {
+    pub fn give(&self, given: RuntimeCertificates) -> Result<(), TlsError> {
         let current = build::all(&self.role, &self.settings.load(), &given)?;
         self.given.store(Arc::new(given));
         self.current.store(Arc::new(current));

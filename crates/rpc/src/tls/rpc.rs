@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{AgentTls, build, reason};
-use crate::frame::Welcome;
+use crate::frame::HandshakeResponse;
 use crate::wire::Wire;
 
 /// First byte of a TLS connection (a handshake record).
@@ -126,7 +126,7 @@ impl AgentTls {
         if first[0] != TLS_BYTE {
             if self.settings.load().internal_rpc.verify_incoming {
                 // The rejected client may have disconnected.
-                let _ = turn_away(stream, &Welcome::WantsTls.encode()).await;
+                let _ = turn_away(stream, &HandshakeResponse::WantsTls.encode()).await;
                 return Err("Non-TLS connection attempted with VerifyIncoming set".to_owned());
             }
             return Ok((Wire::plain(stream), Caller { certificate: None, is_private: false }));

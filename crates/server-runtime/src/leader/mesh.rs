@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::{LeaderContext, propose};
 
 /// Initializes the Connect CA if there is none, and removes expired roots.
-pub(super) async fn keep_authority(context: &LeaderContext) {
+pub(super) async fn maintain_ca(context: &LeaderContext) {
     // Wait for the writes of earlier leaders. Otherwise, their CA would be replaced.
     if !context.mesh.enabled || context.raft.ready_to_read(Consistency::Default).await.is_err() {
         return;

@@ -72,7 +72,7 @@ pub struct LeaderContext {
     /// Limits of the key history.
     pub kv_history: KvHistoryLimits,
     /// Limit on mass failures, as a percentage; 0 disables it.
-    pub brake_percent: u8,
+    pub failure_limit_percent: u8,
     /// Service mesh settings.
     pub mesh: config::Connect,
     /// Tokens of this agent, including the replication token.
@@ -93,7 +93,7 @@ pub async fn run(context: Arc<LeaderContext>) {
             () = context.local.sessions().expire(&context.local) => {}
             () = expire_keys(&context.raft) => {}
             () = replication::copy_all(&context) => {}
-            () = peering::keep_peerings(&context) => {}
+            () = peering::maintain_peerings(&context) => {}
             () = mesh::follow_primary(&context) => {}
             lost = leadership.wait_for(|state| !state.is_local) => {
                 tracing::info!(target: "agent::leader", "cluster leadership lost");
@@ -115,7 +115,7 @@ async fn lead(context: &LeaderContext) {
     // Before all other writes, because it creates the secret that authorizes the servers' internal writes.
     ensure_acl(context).await;
     write_autopilot(context).await;
-    mesh::keep_authority(context).await;
+    mesh::maintain_ca(context).await;
     mesh::write_entries(context).await;
     let mut tombstones_due = interval(TOMBSTONE_INTERVAL);
     tombstones_due.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -128,7 +128,8 @@ async fn lead(context: &LeaderContext) {
     let mut reaper = TombstoneReaper::new();
     let began = Instant::now();
     let mut next_pass = began;
-    let mut members = Members { brake: FailureLimiter::new(context.brake_percent), began, is_braking: false };
+    let mut members =
+        Members { limiter: FailureLimiter::new(context.failure_limit_percent), began, is_limiting: false };
     loop {
         tokio::select! {
             () = tokio::time::sleep_until(next_pass) => {
@@ -142,7 +143,7 @@ async fn lead(context: &LeaderContext) {
             // The restored state does not contain the current members.
             () = context.raft.restored() => next_pass = Instant::now(),
             _ = acl_due.tick() => ensure_acl(context).await,
-            _ = mesh_due.tick() => mesh::keep_authority(context).await,
+            _ = mesh_due.tick() => mesh::maintain_ca(context).await,
             _ = coordinates_due.tick() => write_coordinates(context).await,
             _ = tombstones_due.tick() => {
                 limit_history(context).await;
@@ -167,11 +168,11 @@ async fn write_autopilot(context: &LeaderContext) {
 
 /// State of the member reconciliation during one term of leadership.
 struct Members {
-    brake: FailureLimiter,
+    limiter: FailureLimiter,
     /// Start of the leadership, used as time zero of the failure limit.
     began: Instant,
     /// The limit is active; used to log changes only once.
-    is_braking: bool,
+    is_limiting: bool,
 }
 
 impl Members {
@@ -201,36 +202,36 @@ impl Members {
             context.lan.members().iter().map(|member| member_tags::agent_member(member)).collect();
         let view = context.raft.reader().view();
         let writes = reconcile(&view, &members, &context.node, &context.datacenter);
-        let plan = self.brake.plan(writes, &view, &members, &context.datacenter, self.began.elapsed());
-        self.tell(&plan);
+        let plan = self.limiter.plan(writes, &view, &members, &context.datacenter, self.began.elapsed());
+        self.report(&plan);
         for write in plan.free {
             written(context, write).await?;
         }
         for write in plan.turns {
             let done = written(context, write).await;
-            self.brake.turned(self.began.elapsed());
+            self.limiter.turned(self.began.elapsed());
             done?;
         }
         Some(plan.again_at.map(|at| self.began + at))
     }
 
     /// Updates the metric for nodes held back by the failure limit, and logs when the limit becomes active or inactive.
-    fn tell(&mut self, plan: &Plan) {
+    fn report(&mut self, plan: &Plan) {
         for _ in 0..plan.newly_waiting {
             HELD.count();
         }
-        match (self.is_braking, plan.waiting) {
+        match (self.is_limiting, plan.waiting) {
             (false, 1..) => tracing::warn!(
                 target: "agent::leader",
                 nodes = plan.waiting,
-                "many nodes failed at once: the brake on mass failures holds some back, they turn critical later"
+                "many nodes failed at once: the limit on mass failures holds some back, they turn critical later"
             ),
             (true, 0) => {
-                tracing::info!(target: "agent::leader", "the brake on mass failures holds no node back any more");
+                tracing::info!(target: "agent::leader", "the limit on mass failures holds no node back any more");
             }
             _ => {}
         }
-        self.is_braking = plan.waiting > 0;
+        self.is_limiting = plan.waiting > 0;
     }
 }
 

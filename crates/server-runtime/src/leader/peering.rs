@@ -18,7 +18,7 @@ use crate::peering::dial::{self, PeerConnection};
 use crate::peering::limits;
 
 /// Reason why a connection has ended.
-enum Ended {
+enum DisconnectReason {
     /// The other cluster has deleted the peering.
     Terminated,
     /// The other cluster does not respond, or not as expected.
@@ -38,7 +38,7 @@ fn needs_link(peering: &Peering) -> bool {
 }
 
 /// Maintains the connections to all peers. The caller must cancel this future when the server loses its leadership.
-pub(super) async fn keep_peerings(context: &Arc<LeaderContext>) {
+pub(super) async fn maintain_peerings(context: &Arc<LeaderContext>) {
     // Wait for the writes of earlier leaders, so that their work is not repeated.
     while context.raft.ready_to_read(Consistency::Consistent).await.is_err() {
         sleep(RETRY_INTERVAL).await;
@@ -57,7 +57,7 @@ pub(super) async fn keep_peerings(context: &Arc<LeaderContext>) {
         links.retain(|key, _| wanted.contains_key(key));
         for (key, peering) in wanted {
             let (context, peering) = (Arc::clone(context), Arc::clone(peering));
-            links.entry(key).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(keep_link(context, peering))));
+            links.entry(key).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(maintain_link(context, peering))));
         }
         for peering in &peerings {
             let is_silent = || context.local.peers_heard().last(&peering.id, began).elapsed() > PEERING_SILENCE_MAX;
@@ -72,7 +72,7 @@ pub(super) async fn keep_peerings(context: &Arc<LeaderContext>) {
     }
 }
 
-async fn keep_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
+async fn maintain_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
     match peering.state {
         PeeringState::Deleting => return delete(&context, &peering).await,
         PeeringState::Establishing => sleep(limits::FIRST_DIAL_DELAY).await,
@@ -86,13 +86,13 @@ async fn keep_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
         let (name, before) = (&peering.name, heard);
         let ended = match dial::connect(&peering).await {
             Ok(connection) => replicate(&context, &peering, &connection, &mut heard).await,
-            Err(cause) => Ended::Lost(cause),
+            Err(cause) => DisconnectReason::Lost(cause),
         };
         if heard > before {
             (pause, is_lost) = (limits::RETRY_FIRST, false);
         }
         match ended {
-            Ended::Terminated => match context.local.end_peering(&peering.id).await {
+            DisconnectReason::Terminated => match context.local.end_peering(&peering.id).await {
                 Ok(()) => return,
                 Err(error) => {
                     tracing::warn!(
@@ -101,7 +101,7 @@ async fn keep_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
                     );
                 }
             },
-            Ended::Lost(cause) => {
+            DisconnectReason::Lost(cause) => {
                 if !is_lost {
                     tracing::warn!(
                         target: "agent::peering", name, cause,
@@ -129,7 +129,7 @@ async fn replicate(
     peering: &Peering,
     connection: &PeerConnection,
     heard: &mut Instant,
-) -> Ended {
+) -> DisconnectReason {
     tokio::select! {
         ended = pull(context, peering, connection, heard) => ended,
         ended = push(context, peering, connection) => ended,
@@ -137,7 +137,12 @@ async fn replicate(
 }
 
 /// Fetches the services that the other cluster exports. Each response confirms that the peer is alive.
-async fn pull(context: &LeaderContext, peering: &Peering, connection: &PeerConnection, heard: &mut Instant) -> Ended {
+async fn pull(
+    context: &LeaderContext,
+    peering: &Peering,
+    connection: &PeerConnection,
+    heard: &mut Instant,
+) -> DisconnectReason {
     loop {
         let known = peering::imported_versions(&context.raft.reader().load(), peering);
         let exports = match connection.send(PeerMessage::Pull(known)).await {
@@ -145,7 +150,7 @@ async fn pull(context: &LeaderContext, peering: &Peering, connection: &PeerConne
             other => return ended(other),
         };
         if let Err(error) = context.local.take_exports(&peering.id, exports).await {
-            return Ended::Lost(format!("failed to write the imported services: {error:?}"));
+            return DisconnectReason::Lost(format!("failed to write the imported services: {error:?}"));
         }
         set_state(context, &peering.id, PeeringState::Active).await;
         *heard = Instant::now();
@@ -153,7 +158,7 @@ async fn pull(context: &LeaderContext, peering: &Peering, connection: &PeerConne
 }
 
 /// Sends the services that this cluster exports.
-async fn push(context: &LeaderContext, peering: &Peering, connection: &PeerConnection) -> Ended {
+async fn push(context: &LeaderContext, peering: &Peering, connection: &PeerConnection) -> DisconnectReason {
     let mut roots = Vec::new();
     loop {
         // The versions are requested again regularly, which repairs differences after a restore of the other cluster.
@@ -188,11 +193,11 @@ async fn push(context: &LeaderContext, peering: &Peering, connection: &PeerConne
     }
 }
 
-fn ended(answer: Result<PeerReply, String>) -> Ended {
+fn ended(answer: Result<PeerReply, String>) -> DisconnectReason {
     match answer {
-        Ok(PeerReply::Terminated) => Ended::Terminated,
-        Ok(PeerReply::Failed(cause)) | Err(cause) => Ended::Lost(cause),
-        Ok(_) => Ended::Lost("unexpected response from the other cluster".to_owned()),
+        Ok(PeerReply::Terminated) => DisconnectReason::Terminated,
+        Ok(PeerReply::Failed(cause)) | Err(cause) => DisconnectReason::Lost(cause),
+        Ok(_) => DisconnectReason::Lost("unexpected response from the other cluster".to_owned()),
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::LeaderContext;
 
 /// State of a replication task.
-struct Place {
+struct ReplicationState {
     progress: Progress,
     /// Stored progress.
     mark: Progress,
@@ -25,7 +25,7 @@ struct Place {
     began: Instant,
 }
 
-impl Place {
+impl ReplicationState {
     fn new(mark: Progress) -> Self {
         Self { progress: mark, mark, seen: 0, began: Instant::now() }
     }
@@ -49,16 +49,16 @@ pub(super) async fn copy_all(context: &LeaderContext) {
     while context.raft.ready_to_read(Consistency::Consistent).await.is_err() {
         sleep(limits::COPY_RETRY).await;
     }
-    futures::future::join_all(copies.all.iter().map(|copy| keep(context, copy))).await;
+    futures::future::join_all(copies.all.iter().map(|copy| run_replication(context, copy))).await;
 }
 
-async fn keep(context: &LeaderContext, copy: &(ReplicatedKind, String)) {
-    let mut place = Place::new(mark(context, copy));
+async fn run_replication(context: &LeaderContext, copy: &(ReplicatedKind, String)) {
+    let mut place = ReplicationState::new(mark(context, copy));
     let mut is_failing = false;
     loop {
         let mark = mark(context, copy);
         if place.is_over(mark, &copy.0) {
-            place = Place::new(mark);
+            place = ReplicationState::new(mark);
         }
         match advance(context, copy, &mut place).await {
             Ok(()) => is_failing = false,
@@ -90,7 +90,7 @@ fn mark(context: &LeaderContext, (of, source): &(ReplicatedKind, String)) -> Pro
 async fn advance(
     context: &LeaderContext,
     copy: &(ReplicatedKind, String),
-    place: &mut Place,
+    place: &mut ReplicationState,
 ) -> Result<(), RequestError> {
     let (seen, told) = fetch(context, copy, place).await?;
     let steps = {
@@ -122,7 +122,7 @@ async fn advance(
 async fn fetch(
     context: &LeaderContext,
     (of, source): &(ReplicatedKind, String),
-    place: &Place,
+    place: &ReplicationState,
 ) -> Result<(u64, SourceChanges), RequestError> {
     let asked = Changes { of: of.clone(), after: place.progress, bytes_max: limits::COPY_BYTES };
     let wait_ms = u64::try_from(limits::COPY_WAIT.as_millis()).unwrap_or(u64::MAX);

@@ -28,7 +28,7 @@ pub enum Age {
     /// Use data that is as recent as the minimum interval allows, because a token did not match the cached keys.
     Fresh,
     /// Use any cached data.
-    Kept,
+    Cached,
 }
 
 impl Age {
@@ -36,14 +36,14 @@ impl Age {
         match self {
             Self::Now => Duration::ZERO,
             Self::Fresh => FETCH_INTERVAL_MIN,
-            Self::Kept => AGE_MAX,
+            Self::Cached => AGE_MAX,
         }
     }
 }
 
 /// Cached data of an issuer.
 #[derive(Clone, Debug, Default)]
-pub struct Known {
+pub struct IssuerMetadata {
     /// Keys of the issuer.
     pub keys: Keys,
     /// Issuer name; empty if only its keys are known.
@@ -57,7 +57,7 @@ pub struct Known {
 type IssuerKey = (String, String);
 
 /// Issuers by URL and certificate authorities.
-pub struct Issuers(BoundedCache<IssuerKey, (Instant, Arc<Known>)>);
+pub struct Issuers(BoundedCache<IssuerKey, (Instant, Arc<IssuerMetadata>)>);
 
 impl Default for Issuers {
     fn default() -> Self {
@@ -69,7 +69,7 @@ impl Issuers {
     /// Validates a token and returns its claims. `now` is in seconds since the Unix epoch.
     pub async fn verified(&self, method: &JwtMethod, bearer: &str, now: i64) -> Result<Json, String> {
         let token = read(bearer)?;
-        let mut known = self.keys(&method.keys, Age::Kept).await?;
+        let mut known = self.keys(&method.keys, Age::Cached).await?;
         let mut verified = known.keys.verify(&token, &method.algorithms);
         if verified == Err(JwtError::Signature) && !matches!(method.keys, KeySource::Static(_)) {
             known = self.keys(&method.keys, Age::Fresh).await?;
@@ -85,9 +85,11 @@ impl Issuers {
     }
 
     /// Returns the keys of an issuer.
-    pub async fn keys(&self, source: &KeySource, age: Age) -> Result<Arc<Known>, String> {
+    pub async fn keys(&self, source: &KeySource, age: Age) -> Result<Arc<IssuerMetadata>, String> {
         let key = match source {
-            KeySource::Static(keys) => return Ok(Arc::new(Known { keys: keys.clone(), ..Known::default() })),
+            KeySource::Static(keys) => {
+                return Ok(Arc::new(IssuerMetadata { keys: keys.clone(), ..IssuerMetadata::default() }));
+            }
             KeySource::Url(url, ca) | KeySource::Discovery(url, ca) => (url.clone(), ca.clone()),
         };
         if let Some((since, known)) = self.0.get(&key)
@@ -96,8 +98,8 @@ impl Issuers {
             return Ok(known);
         }
         let known = Arc::new(match source {
-            KeySource::Static(_) => Known::default(),
-            KeySource::Url(url, ca) => Known { keys: key_set(url, ca).await?, ..Known::default() },
+            KeySource::Static(_) => IssuerMetadata::default(),
+            KeySource::Url(url, ca) => IssuerMetadata { keys: key_set(url, ca).await?, ..IssuerMetadata::default() },
             KeySource::Discovery(url, ca) => discover(url, ca).await?,
         });
         self.0.insert(key, (Instant::now(), Arc::clone(&known)));
@@ -110,7 +112,7 @@ async fn key_set(url: &str, ca: &str) -> Result<Keys, String> {
     Keys::from_jwks(set.to_string().as_bytes()).map_err(|error| error.to_string())
 }
 
-async fn discover(issuer: &str, ca: &str) -> Result<Known, String> {
+async fn discover(issuer: &str, ca: &str) -> Result<IssuerMetadata, String> {
     let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
     let document = fetch::json(&url, ca, Credential::None, Sent::Nothing).await?;
     let text = |name: &str| document[name].as_str().unwrap_or_default().to_owned();
@@ -120,7 +122,7 @@ async fn discover(issuer: &str, ca: &str) -> Result<Known, String> {
             "oidc: issuer did not match the issuer returned by provider, expected {issuer:?} got {says:?}"
         ));
     }
-    Ok(Known {
+    Ok(IssuerMetadata {
         keys: key_set(&text("jwks_uri"), ca).await?,
         issuer: says,
         authorization_endpoint: text("authorization_endpoint"),

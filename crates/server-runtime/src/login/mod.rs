@@ -28,7 +28,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 const AT_ONCE_MAX: usize = 32;
 
 /// Result of a login request.
-pub enum Found {
+pub enum LoginResult {
     /// Identity with metadata for its token.
     Identity(Identity, BTreeMap<String, String>),
     /// Response for a login that is not complete yet.
@@ -72,30 +72,30 @@ impl Logins {
         login: &Login,
         secret: &Token,
         now: i64,
-    ) -> Result<Found, RequestError> {
+    ) -> Result<LoginResult, RequestError> {
         let kind = Method::parse(method).map_err(failed)?;
         bounded(&self.slots, async {
             match (login, &kind) {
                 (Login::Bearer { bearer, meta, .. }, Method::Jwt(jwt)) => {
                     let claims = self.issuers.verified(jwt, bearer.secret(), now).await?;
                     let mapped = jwt.mappings.apply(&claims).map_err(|error| error.to_string())?;
-                    Ok(Found::Identity(mapped.into(), meta.clone()))
+                    Ok(LoginResult::Identity(mapped.into(), meta.clone()))
                 }
                 (Login::Bearer { bearer, meta, .. }, Method::Kubernetes(kubernetes)) => {
-                    Ok(Found::Identity(kubernetes::review(kubernetes, bearer).await?, meta.clone()))
+                    Ok(LoginResult::Identity(kubernetes::review(kubernetes, bearer).await?, meta.clone()))
                 }
                 (Login::Bearer { .. }, Method::Oidc(_)) => {
                     Err("an auth method of type \"oidc\" requires an interactive login: use -type=oidc".to_owned())
                 }
                 (Login::OidcUrl { redirect_uri, client_nonce, meta, .. }, Method::Oidc(oidc)) => {
-                    let asked = oidc::Asked { auth_method: &method.name, redirect_uri, client_nonce, meta };
+                    let asked = oidc::AuthUrlRequest { auth_method: &method.name, redirect_uri, client_nonce, meta };
                     let url = oidc::url(&self.issuers, oidc, &asked, secret, now).await?;
-                    Ok(Found::Answer(json!({"AuthURL": url})))
+                    Ok(LoginResult::Answer(json!({"AuthURL": url})))
                 }
                 (Login::OidcCallback { state, code, client_nonce, .. }, Method::Oidc(oidc)) => {
-                    let back = oidc::Back { auth_method: &method.name, state, code, client_nonce };
+                    let back = oidc::CallbackRequest { auth_method: &method.name, state, code, client_nonce };
                     let (identity, meta) = oidc::callback(&self.issuers, oidc, &back, secret, now).await?;
-                    Ok(Found::Identity(identity, meta))
+                    Ok(LoginResult::Identity(identity, meta))
                 }
                 (Login::OidcUrl { .. } | Login::OidcCallback { .. }, Method::Jwt(_) | Method::Kubernetes(_)) => {
                     Err(format!("auth method {:?} is of type {:?}, not \"oidc\"", method.name, method.kind))

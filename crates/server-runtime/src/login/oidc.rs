@@ -12,13 +12,13 @@ use server::acl::Identity;
 use server::acl::login::OidcMethod;
 
 use super::issuer::{Age, Issuers};
-use super::sealed::{self, Begun};
+use super::sealed::{self, PendingLogin};
 
 /// Maximum duration of a login, in seconds.
 const TIME_TO_LOG_IN: i64 = 600;
 
 /// Request for a login URL.
-pub struct Asked<'a> {
+pub struct AuthUrlRequest<'a> {
     /// Name of the auth method.
     pub auth_method: &'a str,
     /// URL to which the provider redirects the browser.
@@ -30,7 +30,7 @@ pub struct Asked<'a> {
 }
 
 /// Callback of a login.
-pub struct Back<'a> {
+pub struct CallbackRequest<'a> {
     /// Name of the auth method.
     pub auth_method: &'a str,
     /// `state` parameter from the login URL.
@@ -45,15 +45,15 @@ pub struct Back<'a> {
 pub async fn url(
     issuers: &Issuers,
     method: &OidcMethod,
-    asked: &Asked<'_>,
+    asked: &AuthUrlRequest<'_>,
     secret: &Token,
     now: i64,
 ) -> Result<String, String> {
     if !method.redirect_uris.iter().any(|allowed| allowed == asked.redirect_uri) {
         return Err(format!("unauthorized redirect_uri: {}", asked.redirect_uri));
     }
-    let provider = issuers.keys(&method.tokens.keys, Age::Kept).await?;
-    let begun = Begun {
+    let provider = issuers.keys(&method.tokens.keys, Age::Cached).await?;
+    let begun = PendingLogin {
         id: uuid::Uuid::new_v4().to_string(),
         auth_method: asked.auth_method.to_owned(),
         redirect_uri: asked.redirect_uri.to_owned(),
@@ -87,7 +87,7 @@ pub async fn url(
 pub async fn callback(
     issuers: &Issuers,
     method: &OidcMethod,
-    back: &Back<'_>,
+    back: &CallbackRequest<'_>,
     secret: &Token,
     now: i64,
 ) -> Result<(Identity, BTreeMap<String, String>), String> {
@@ -97,7 +97,7 @@ pub async fn callback(
     if sealed::fingerprint(secret, back.client_nonce) != begun.client {
         return Err("the client nonce does not match the one from the start of the login".to_owned());
     }
-    let provider = issuers.keys(&method.tokens.keys, Age::Kept).await?;
+    let provider = issuers.keys(&method.tokens.keys, Age::Cached).await?;
     let verifier = sealed::derived(secret, "verifier", &begun);
     let form = fetch::form(&[
         ("grant_type", "authorization_code"),

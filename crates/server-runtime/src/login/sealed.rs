@@ -14,7 +14,7 @@ const BYTES_MAX: usize = 8 << 10;
 
 /// Pending login.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Begun {
+pub struct PendingLogin {
     /// Random ID of the login.
     pub id: String,
     /// Name of the auth method.
@@ -39,7 +39,7 @@ fn tag(secret: &Token, what: &str, text: &str) -> String {
 }
 
 /// Derives a secret value for a login. It has 43 characters, as PKCE (RFC 7636) requires.
-pub fn derived(secret: &Token, what: &str, begun: &Begun) -> String {
+pub fn derived(secret: &Token, what: &str, begun: &PendingLogin) -> String {
     tag(secret, what, &begun.id)
 }
 
@@ -49,7 +49,7 @@ pub fn fingerprint(secret: &Token, client_nonce: &str) -> String {
 }
 
 /// Returns the `state` parameter for a login.
-pub fn seal(secret: &Token, begun: &Begun) -> Result<String, String> {
+pub fn seal(secret: &Token, begun: &PendingLogin) -> Result<String, String> {
     let json = serde_json::to_vec(begun).map_err(|error| error.to_string())?;
     let body = URL_SAFE_NO_PAD.encode(json);
     let sealed = format!("{body}.{}", tag(secret, "state", &body));
@@ -60,7 +60,7 @@ pub fn seal(secret: &Token, begun: &Begun) -> Result<String, String> {
 }
 
 /// Verifies a `state` parameter and returns its login. Returns `None` if it was not created by this cluster.
-pub fn open(secret: &Token, state: &str) -> Option<Begun> {
+pub fn open(secret: &Token, state: &str) -> Option<PendingLogin> {
     let (body, seal) = state.split_once('.').filter(|_| state.len() <= BYTES_MAX)?;
     let seal = URL_SAFE_NO_PAD.decode(seal).ok()?;
     hmac::verify(&key(secret), format!("state\0{body}").as_bytes(), &seal).ok()?;
@@ -74,11 +74,11 @@ mod tests {
     #[test]
     fn a_state_requires_the_shared_secret() {
         let (secret, other) = (Token::new("a"), Token::new("b"));
-        let begun = Begun { id: "1".to_owned(), until: 7, ..Begun::default() };
+        let begun = PendingLogin { id: "1".to_owned(), until: 7, ..PendingLogin::default() };
         let state = seal(&secret, &begun).expect("a state");
         assert_eq!(open(&secret, &state), Some(begun.clone()));
         assert_eq!(open(&other, &state), None);
-        let more = Begun { until: 8, ..begun.clone() };
+        let more = PendingLogin { until: 8, ..begun.clone() };
         let (_, seal_of_one) = state.split_once('.').expect("two parts");
         let body = URL_SAFE_NO_PAD.encode(serde_json::to_vec(&more).expect("JSON"));
         assert_eq!(open(&secret, &format!("{body}.{seal_of_one}")), None);

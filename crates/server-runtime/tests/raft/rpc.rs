@@ -6,7 +6,7 @@ use std::time::Duration;
 use backend::Backend;
 use model::MemberStatus;
 use rpc::directory::Directory;
-use rpc::frame::{GREETING_BYTES, Greeting, Lane, WELCOME_BYTES, Welcome};
+use rpc::frame::{GREETING_BYTES, HandshakeRequest, HandshakeResponse, Lane, WELCOME_BYTES};
 use rpc::pool::ConnectionPool;
 use rpc::router::Router;
 use server::request::{Consistency, ReadOptions};
@@ -122,7 +122,7 @@ async fn an_incomplete_greeting_times_out() {
     let mut streams = Vec::new();
     for length in 0..GREETING_BYTES {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
-        let greeting = Greeting { lane: Lane::Requests, server: None }.encode();
+        let greeting = HandshakeRequest { lane: Lane::Requests, server: None }.encode();
         stream.write_all(&greeting[..length]).await.unwrap();
         streams.push(stream);
     }
@@ -135,12 +135,12 @@ async fn an_incomplete_greeting_times_out() {
 async fn invalid_frames_close_the_connection_and_invalid_calls_get_an_error() {
     let server = one_server().await;
     for lane in [Lane::Requests, Lane::Entries, Lane::Heartbeats, Lane::Snapshots] {
-        let greeting = Greeting { lane, server: Some(server.id) }.encode();
+        let greeting = HandshakeRequest { lane, server: Some(server.id) }.encode();
         let mut stream = TcpStream::connect(server.address).await.unwrap();
         stream.write_all(&greeting).await.unwrap();
         let mut insert_remote_token = [0; WELCOME_BYTES];
         stream.read_exact(&mut insert_remote_token).await.unwrap();
-        assert_eq!(Welcome::decode(insert_remote_token), Ok(Welcome::Yes));
+        assert_eq!(HandshakeResponse::decode(insert_remote_token), Ok(HandshakeResponse::Yes));
         for method in 0..=40u8 {
             let payload = [0xC1u8, 0xFF, 0x00, method];
             let mut frame = Vec::new();
@@ -167,12 +167,12 @@ async fn one_address_cannot_take_all_connections() {
     let mut refused = 0;
     for _ in 0..rpc::limits::CONNECTIONS_PER_ADDRESS_MAX + 10 {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
-        stream.write_all(&Greeting { lane: Lane::Requests, server: None }.encode()).await.unwrap();
+        stream.write_all(&HandshakeRequest { lane: Lane::Requests, server: None }.encode()).await.unwrap();
         let mut insert_remote_token = [0; WELCOME_BYTES];
         stream.read_exact(&mut insert_remote_token).await.unwrap();
-        match Welcome::decode(insert_remote_token) {
-            Ok(Welcome::Yes) => streams.push(stream),
-            Ok(Welcome::Full) => refused += 1,
+        match HandshakeResponse::decode(insert_remote_token) {
+            Ok(HandshakeResponse::Yes) => streams.push(stream),
+            Ok(HandshakeResponse::Full) => refused += 1,
             other => panic!("unexpected response to the greeting {other:?}"),
         }
     }

@@ -2,7 +2,7 @@
 
 use acl::{Level, Resource};
 use model::{
-    Deregistration, HealthCheck, KvChange, KvCopy, KvVerb, Node, Registration, SessionId, TxnAnswer, TxnLook, TxnOp,
+    Deregistration, HealthCheck, KvChange, KvCopy, KvVerb, Node, Registration, SessionId, TxnAnswer, TxnOp, TxnRead,
 };
 use state::View;
 
@@ -136,7 +136,7 @@ pub fn txn(view: &View, caller: &Caller, operations: &[TxnOp]) -> TxnAnswer {
 
 /// Like [`txn`], for a read-only transaction.
 #[must_use]
-pub fn txn_looks(caller: &Caller, operations: &[TxnLook]) -> TxnAnswer {
+pub fn txn_looks(caller: &Caller, operations: &[TxnRead]) -> TxnAnswer {
     refusals(operations.iter().map(|look| txn_look(caller, look)))
 }
 
@@ -148,19 +148,19 @@ fn refusals(each: impl Iterator<Item = Result<(), RequestError>>) -> TxnAnswer {
     refused
 }
 
-fn txn_look(caller: &Caller, look: &TxnLook) -> Result<(), RequestError> {
+fn txn_look(caller: &Caller, look: &TxnRead) -> Result<(), RequestError> {
     match look {
-        TxnLook::KvIndex { key, .. } | TxnLook::KvSession { key, .. } | TxnLook::KvAbsent { key } => {
+        TxnRead::KvIndex { key, .. } | TxnRead::KvSession { key, .. } | TxnRead::KvAbsent { key } => {
             caller.require(Resource::Key, key, Level::Read)
         }
         // The results are filtered instead.
-        TxnLook::KvGet { .. }
-        | TxnLook::KvGetOrEmpty { .. }
-        | TxnLook::KvTree { .. }
-        | TxnLook::Node { .. }
-        | TxnLook::Service { .. }
-        | TxnLook::Check { .. }
-        | TxnLook::Refused { .. } => Ok(()),
+        TxnRead::KvGet { .. }
+        | TxnRead::KvGetOrEmpty { .. }
+        | TxnRead::KvTree { .. }
+        | TxnRead::Node { .. }
+        | TxnRead::Service { .. }
+        | TxnRead::Check { .. }
+        | TxnRead::Refused { .. } => Ok(()),
     }
 }
 

@@ -64,10 +64,10 @@ struct Scope {
 
 /// Permissions of the caller.
 #[derive(Clone, Debug)]
-pub struct Caller(Option<Known>);
+pub struct Caller(Option<ResolvedToken>);
 
 #[derive(Clone, Debug)]
-struct Known {
+struct ResolvedToken {
     scope: Arc<Scope>,
     /// `None` for internal requests of servers, and before the anonymous token exists.
     token: Option<Arc<AclToken>>,
@@ -97,7 +97,7 @@ impl Caller {
         };
         let token = AclToken { accessor_id: accessor.to_owned(), ..AclToken::default() };
         let token = (!accessor.is_empty()).then(|| Arc::new(token));
-        Ok(Self(Some(Known { scope: Arc::new(scope), token })))
+        Ok(Self(Some(ResolvedToken { scope: Arc::new(scope), token })))
     }
 
     /// Returns whether the caller has a permission.
@@ -201,7 +201,7 @@ impl Caller {
 #[derive(Default)]
 struct Cache {
     watches: Option<Watches>,
-    by_secret: HashMap<Token, Known>,
+    by_secret: HashMap<Token, ResolvedToken>,
     by_policies: HashMap<String, Arc<Scope>>,
 }
 
@@ -262,7 +262,7 @@ impl Guard {
 
     /// Returns whether a cached result from another datacenter is still valid.
     #[must_use]
-    pub fn knows_visitor(&self, secret: &Token, now: Timestamp) -> bool {
+    pub fn has_remote_token(&self, secret: &Token, now: Timestamp) -> bool {
         self.remote_tokens.is_fresh(secret, now)
     }
 
@@ -284,7 +284,7 @@ impl Guard {
         }
     }
 
-    fn find(&self, view: &View, secret: &Token) -> Result<Known, RequestError> {
+    fn find(&self, view: &View, secret: &Token) -> Result<ResolvedToken, RequestError> {
         // The watches must be created before the state is read, so that later changes invalidate the result.
         let watches = view.watches(Source::Tables(TABLES));
         let anonymous = Token::new(ANONYMOUS_SECRET);
@@ -308,7 +308,7 @@ impl Guard {
             None => Arc::new(self.scope(&policies)?),
         };
         cache.by_policies.insert(policies.key, Arc::clone(&scope));
-        let known = Known { scope, token };
+        let known = ResolvedToken { scope, token };
         cache.by_secret.insert(secret.clone(), known.clone());
         Ok(known)
     }

@@ -21,7 +21,7 @@ fn sees_check(caller: &Caller, check: &HealthCheck) -> bool {
 
 /// Removes rows that the caller cannot read, and returns whether any were removed. The proxies of a service are hidden
 /// if the caller cannot read the service, regardless of the names of the proxies.
-pub fn keep_visible(caller: &Caller, query: &Query, answer: &mut Answer) -> bool {
+pub fn retain_visible(caller: &Caller, query: &Query, answer: &mut Answer) -> bool {
     let before = size(answer);
     remove_hidden(caller, query, answer);
     size(answer) < before
@@ -97,7 +97,7 @@ fn remove_hidden(caller: &Caller, query: &Query, answer: &mut Answer) {
             }
         }
         Answer::Sessions(rows) => rows.retain(|session| caller.allows(Session, &*session.node, Read)),
-        Answer::Txn(answer) => keep_visible_results(caller, answer),
+        Answer::Txn(answer) => retain_visible_results(caller, answer),
         Answer::Coordinates(rows) => rows.retain(|row| caller.allows(Node, &*row.node, Read)),
         Answer::Execution(found) if !found.peer_name.is_empty() => {
             if !sees_imports(caller) {
@@ -135,7 +135,7 @@ fn remove_hidden_imports(caller: &Caller, answer: &mut Answer) {
 }
 
 /// Removes transaction results that the caller cannot read.
-pub fn keep_visible_results(caller: &Caller, answer: &mut TxnAnswer) {
+pub fn retain_visible_results(caller: &Caller, answer: &mut TxnAnswer) {
     answer.results.retain(|result| match result {
         TxnResult::Kv(entry) => caller.allows(Key, &entry.key, Read),
         TxnResult::Node(node) => caller.allows(Node, &*node.node, Read),

@@ -15,7 +15,7 @@ use crate::near::Near;
 use crate::request::Answer;
 
 /// Selection of service instances.
-pub(super) struct Wanted<'a> {
+pub(super) struct InstanceSelection<'a> {
     pub(super) tags: &'a [String],
     pub(super) passing: bool,
     pub(super) meta: &'a TextMap,
@@ -23,7 +23,7 @@ pub(super) struct Wanted<'a> {
     pub(super) caller: &'a Caller,
 }
 
-impl Wanted<'_> {
+impl InstanceSelection<'_> {
     fn wants(&self, instance: &Instance) -> bool {
         has_tags(&instance.service.tags, self.tags)
             && has_meta(instance.node.meta.as_ref(), self.meta)
@@ -33,14 +33,17 @@ impl Wanted<'_> {
 }
 
 /// Returns the selected instances with their checks.
-pub(super) fn rows<'a>(instances: impl Iterator<Item = &'a Arc<Instance>>, wanted: &Wanted<'_>) -> Answer {
+pub(super) fn rows<'a>(instances: impl Iterator<Item = &'a Arc<Instance>>, wanted: &InstanceSelection<'_>) -> Answer {
     let rows = instances.filter(|instance| wanted.wants(instance)).map(|instance| instance.row());
     Answer::Health(Arc::new(rows.collect()))
 }
 
 /// Returns the JSON, and whether ACLs removed any instance. It combines the cached JSON of the instances, so only
 /// changed instances are encoded.
-pub(super) fn render<'a>(instances: impl Iterator<Item = &'a Arc<Instance>>, wanted: &Wanted<'_>) -> (Bytes, bool) {
+pub(super) fn render<'a>(
+    instances: impl Iterator<Item = &'a Arc<Instance>>,
+    wanted: &InstanceSelection<'_>,
+) -> (Bytes, bool) {
     let mut is_filtered = false;
     let is_seen = |instance: &&Arc<Instance>| {
         let is_seen = sees(wanted.caller, &instance.node.node, &instance.service.service);

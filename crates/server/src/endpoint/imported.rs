@@ -59,13 +59,14 @@ pub(super) fn rows(view: &View, peer: &str, query: &Query, filter: Option<&Filte
         Query::ServiceNodes { service, tags, meta, .. } => catalog::service_nodes(plain(service), tags, meta, filter),
         Query::MeshNodes { service, meta, .. } => catalog::service_nodes(mesh(service), &[], meta, filter),
         Query::ServiceHealth { service, tags, passing, meta, .. } => {
-            health::rows(plain(service), &health::Wanted { tags, passing: *passing, meta, filter, caller })
+            health::rows(plain(service), &health::InstanceSelection { tags, passing: *passing, meta, filter, caller })
         }
-        Query::MeshHealth { service, passing, meta, .. } => {
-            health::rows(mesh(service), &health::Wanted { tags: &[], passing: *passing, meta, filter, caller })
-        }
+        Query::MeshHealth { service, passing, meta, .. } => health::rows(
+            mesh(service),
+            &health::InstanceSelection { tags: &[], passing: *passing, meta, filter, caller },
+        ),
         Query::AllHealth { tags, passing, meta } => {
-            let wanted = health::Wanted { tags, passing: *passing, meta, filter, caller };
+            let wanted = health::InstanceSelection { tags, passing: *passing, meta, filter, caller };
             health::rows(all(view, peer, meta), &wanted)
         }
         // Gateways are not exported.

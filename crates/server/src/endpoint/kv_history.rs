@@ -9,7 +9,7 @@ use crate::request::{Answer, ErrorKind, RequestError};
 /// Version in JSON format.
 #[derive(Serialize)]
 #[serde(untagged)]
-pub(super) enum Shown<'a> {
+pub(super) enum VersionJson<'a> {
     Entry(TimedKvEntry<'a>),
     #[serde(rename_all = "PascalCase")]
     Deletion {
@@ -37,10 +37,10 @@ pub(super) fn at(view: &View, key: &Key, index: u64, is_recurse: bool) -> Result
     found.map(Answer::Kv).map_err(refused)
 }
 
-pub(super) fn shown<'a>(key: &'a Key, versions: &'a [KvVersion]) -> Vec<Shown<'a>> {
+pub(super) fn shown<'a>(key: &'a Key, versions: &'a [KvVersion]) -> Vec<VersionJson<'a>> {
     let show = |version: &'a KvVersion| match &version.entry {
-        Some(entry) => Shown::Entry(TimedKvEntry::from(&**entry)),
-        None => Shown::Deletion { key, deleted: true, modify_index: version.index, modify_time: version.time },
+        Some(entry) => VersionJson::Entry(TimedKvEntry::from(&**entry)),
+        None => VersionJson::Deletion { key, deleted: true, modify_index: version.index, modify_time: version.time },
     };
     versions.iter().map(show).collect()
 }

@@ -27,11 +27,11 @@ use crate::acl::{self, Caller};
 use crate::leader::lock_delays::LockClock;
 use crate::near::sorted;
 use crate::request::{Answer, ErrorKind, MeshQuery, Page, Query, RequestError, Response, UiQuery, Write};
-use crate::shared::Made;
+use crate::shared::QueryResult;
 use crate::{mesh, peering, replication};
 
 pub use coordinate::{check_coordinate, datacenters as datacenter_coordinates};
-pub use prepared_query::{FailOver, Place, fail_over};
+pub use prepared_query::{FailOver, FailoverDestination, fail_over};
 
 /// Data that a query depends on.
 #[derive(Clone, Copy, Debug)]
@@ -200,7 +200,7 @@ fn evaluate_visible(
 ) -> Result<(Answer, bool), RequestError> {
     acl::table::check_query(caller, query)?;
     let mut answer = rows(view, caller, query, filter, datacenter)?;
-    let is_filtered = caller.scope() != 0 && acl::rows::keep_visible(caller, query, &mut answer);
+    let is_filtered = caller.scope() != 0 && acl::rows::retain_visible(caller, query, &mut answer);
     Ok((answer, is_filtered))
 }
 
@@ -231,16 +231,16 @@ fn rows(
         Query::NodeServices { node } => catalog::node_services(view, node, filter),
         Query::ServiceHealth { service, tags, passing, meta, near } => {
             let instances = sorted(view, near, view.instances_of(service));
-            health::rows(instances, &health::Wanted { tags, passing: *passing, meta, filter, caller })
+            health::rows(instances, &health::InstanceSelection { tags, passing: *passing, meta, filter, caller })
         }
         Query::MeshHealth { service, passing, meta, near } => {
             let gateways = view.gateway_instances(EntryKind::TerminatingGateway, service);
             let instances = sorted(view, near, view.mesh_instances_of(service).chain(gateways));
-            health::rows(instances, &health::Wanted { tags: &[], passing: *passing, meta, filter, caller })
+            health::rows(instances, &health::InstanceSelection { tags: &[], passing: *passing, meta, filter, caller })
         }
         Query::IngressHealth { service, passing, meta, near } => {
             let instances = sorted(view, near, view.gateway_instances(EntryKind::IngressGateway, service));
-            health::rows(instances, &health::Wanted { tags: &[], passing: *passing, meta, filter, caller })
+            health::rows(instances, &health::InstanceSelection { tags: &[], passing: *passing, meta, filter, caller })
         }
         Query::NodeChecks { node } => health::node_checks(view, node, filter),
         Query::ServiceChecks { service, meta, near } => {
@@ -257,10 +257,10 @@ fn rows(
         Query::NodeSessions { node } => session::on_node(view, node),
         Query::KvSince { prefix, since } => Answer::KvSince(view.kv_since(prefix, *since)),
         Query::AllHealth { tags, passing, meta } => {
-            health::rows(view.instances(), &health::Wanted { tags, passing: *passing, meta, filter, caller })
+            health::rows(view.instances(), &health::InstanceSelection { tags, passing: *passing, meta, filter, caller })
         }
         Query::Txn { operations } => match acl::check::txn_looks(caller, operations) {
-            refused if refused.errors.is_empty() => txn::look(view, operations),
+            refused if refused.errors.is_empty() => txn::read_txn(view, operations),
             refused => Answer::Txn(refused),
         },
         Query::Ui(query) => Answer::Document(ui::evaluate(view, caller, query, filter, datacenter)?),
@@ -306,17 +306,17 @@ pub(crate) fn render(
     filter: Option<&Filter>,
     page: &Page,
     datacenter: &str,
-) -> Result<Made, RequestError> {
+) -> Result<QueryResult, RequestError> {
     if let Query::ServiceHealth { service, tags, passing, meta, near } = query
         && *page == Page::default()
     {
         acl::table::check_query(caller, query)?;
-        let wanted = health::Wanted { tags, passing: *passing, meta, filter, caller };
+        let wanted = health::InstanceSelection { tags, passing: *passing, meta, filter, caller };
         let (json, is_filtered) = health::render(sorted(view, near, view.instances_of(service)), &wanted);
-        return Ok(Made { is_filtered, ..Made::json(true, json) });
+        return Ok(QueryResult { is_filtered, ..QueryResult::json(true, json) });
     }
     let (answer, is_filtered) = evaluate_page(view, caller, query, filter, page, datacenter)?;
-    Ok(Made { fencing_token: fencing_token(view, query, &answer), is_filtered, ..encode(&answer, query)? })
+    Ok(QueryResult { fencing_token: fencing_token(view, query, &answer), is_filtered, ..encode(&answer, query)? })
 }
 
 /// Returns the fencing token of a result with a single entry, evaluated on this view; 0 if the entry is not locked.
@@ -329,7 +329,7 @@ pub(crate) fn fencing_token(view: &View, query: &Query, answer: &Answer) -> u64 
     }
 }
 
-fn encode(answer: &Answer, query: &Query) -> Result<Made, RequestError> {
+fn encode(answer: &Answer, query: &Query) -> Result<QueryResult, RequestError> {
     let (found, json) = match answer {
         Answer::Kv(rows) if kv::wants_times(query) => (!rows.is_empty(), to_json(&kv::timed(rows))),
         Answer::Kv(rows) => (!rows.is_empty(), to_json(rows)),
@@ -353,7 +353,7 @@ fn encode(answer: &Answer, query: &Query) -> Result<Made, RequestError> {
         Answer::SourceChanges(originals) => (true, to_json(originals)),
     };
     let json = json.map_err(|error| failed(format!("failed to encode the response: {error}")))?;
-    Ok(Made::json(found, json.into()))
+    Ok(QueryResult::json(found, json.into()))
 }
 
 /// Joins encoded rows into a JSON array.

@@ -1,19 +1,19 @@
 //! `/v1/txn`.
 
-use model::{KvVerb, ObjectVerb, TxnAnswer, TxnError, TxnLook, TxnOp};
+use model::{KvVerb, ObjectVerb, TxnAnswer, TxnError, TxnOp, TxnRead};
 use state::View;
 
 use super::{Leading, catalog, kv};
 use crate::request::{Answer, RequestError};
 
-pub(super) fn look(view: &View, operations: &[TxnLook]) -> Answer {
+pub(super) fn read_txn(view: &View, operations: &[TxnRead]) -> Answer {
     let mut answer = TxnAnswer::default();
     for (op_index, operation) in operations.iter().enumerate() {
         if let Err(error) = check_look(operation) {
             answer.errors.push(TxnError { op_index, what: error.message });
         }
     }
-    Answer::Txn(if answer.errors.is_empty() { view.look(operations) } else { answer })
+    Answer::Txn(if answer.errors.is_empty() { view.read_txn(operations) } else { answer })
 }
 
 /// Validates the operations and sets derived fields. The response contains the errors of all invalid operations.
@@ -60,15 +60,15 @@ fn prepare_operation(view: &View, mut operation: TxnOp, leading: &Leading<'_>) -
     Ok(operation)
 }
 
-fn check_look(look: &TxnLook) -> Result<(), RequestError> {
+fn check_look(look: &TxnRead) -> Result<(), RequestError> {
     match look {
-        TxnLook::KvGet { key }
-        | TxnLook::KvGetOrEmpty { key }
-        | TxnLook::KvTree { prefix: key }
-        | TxnLook::KvIndex { key, .. }
-        | TxnLook::KvSession { key, .. }
-        | TxnLook::KvAbsent { key } => check_key(key),
-        TxnLook::Node { .. } | TxnLook::Service { .. } | TxnLook::Check { .. } | TxnLook::Refused { .. } => Ok(()),
+        TxnRead::KvGet { key }
+        | TxnRead::KvGetOrEmpty { key }
+        | TxnRead::KvTree { prefix: key }
+        | TxnRead::KvIndex { key, .. }
+        | TxnRead::KvSession { key, .. }
+        | TxnRead::KvAbsent { key } => check_key(key),
+        TxnRead::Node { .. } | TxnRead::Service { .. } | TxnRead::Check { .. } | TxnRead::Refused { .. } => Ok(()),
     }
 }
 

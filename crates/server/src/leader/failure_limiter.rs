@@ -12,7 +12,7 @@ use model::{AgentMember, MemberStatus, NodeName, SERF_CHECK_ID};
 use state::View;
 
 use super::reconcile::is_ours;
-use crate::limits::BRAKE_WINDOW;
+use crate::limits::FAILURE_WINDOW;
 use crate::request::Write;
 
 /// Leader's record of nodes that became critical. Each leadership needs a new one.
@@ -62,7 +62,7 @@ impl FailureLimiter {
         if self.percent == 0 {
             return Plan { free: writes, ..Plan::default() };
         }
-        while self.turned.front().is_some_and(|turned| *turned + BRAKE_WINDOW <= now) {
+        while self.turned.front().is_some_and(|turned| *turned + FAILURE_WINDOW <= now) {
             self.turned.pop_front();
         }
         let places: HashMap<NodeName, usize> = self.waiting.drain(..).zip(0..).collect();
@@ -79,7 +79,7 @@ impl FailureLimiter {
         let held = turns.split_off(left.min(turns.len()));
         let newly_waiting = held.iter().filter(|(place, ..)| *place == usize::MAX).count();
         self.waiting = held.into_iter().map(|(_, node, _)| node).collect();
-        let again_at = (!self.waiting.is_empty()).then(|| self.turned.front().map_or(now, |at| *at) + BRAKE_WINDOW);
+        let again_at = (!self.waiting.is_empty()).then(|| self.turned.front().map_or(now, |at| *at) + FAILURE_WINDOW);
         let turns = turns.into_iter().map(|(.., write)| write).collect();
         Plan { free, turns, waiting: self.waiting.len(), newly_waiting, again_at }
     }

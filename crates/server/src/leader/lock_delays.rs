@@ -14,11 +14,11 @@ use crate::limits::{LOCK_DELAY_GRANULARITY, LOCK_DELAY_KEPT};
 
 /// Start times of lock-delays, as seen by one server.
 #[derive(Debug, Default)]
-pub struct LockClock(Mutex<VecDeque<Seen>>);
+pub struct LockClock(Mutex<VecDeque<DelayStart>>);
 
 /// Time at which all delays up to an index had started. Both values increase.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct DelayStart {
     index: u64,
     at: Duration,
 }
@@ -30,7 +30,7 @@ impl LockClock {
         Self::default()
     }
 
-    fn seen(&self) -> MutexGuard<'_, VecDeque<Seen>> {
+    fn seen(&self) -> MutexGuard<'_, VecDeque<DelayStart>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -46,8 +46,8 @@ impl LockClock {
         match seen.back_mut() {
             Some(last) if last.index >= newest => {}
             // The later time replaces the earlier one, which slightly extends the delays before it.
-            Some(last) if now < before + LOCK_DELAY_GRANULARITY => *last = Seen { index: newest, at: now },
-            _ => seen.push_back(Seen { index: newest, at: now }),
+            Some(last) if now < before + LOCK_DELAY_GRANULARITY => *last = DelayStart { index: newest, at: now },
+            _ => seen.push_back(DelayStart { index: newest, at: now }),
         }
     }
 

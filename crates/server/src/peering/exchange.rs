@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::{CheckServiceNode, ImportedService, Peering, PeeringState, Token};
 use state::{Command, ImportServices, View};
 
-use crate::request::peering::{Exports, Known, PeerCall};
+use crate::request::peering::{Exports, ImportedVersions, PeerCall};
 
 /// Result of the authentication of a peer.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,7 +50,7 @@ fn matches(known: &Token, given: &Token) -> bool {
 
 /// Returns the services imported from a peer, with their versions.
 #[must_use]
-pub fn imported_versions(view: &View, peering: &Peering) -> Known {
+pub fn imported_versions(view: &View, peering: &Peering) -> ImportedVersions {
     let imported = view.imported_services(&peering.name);
     imported.map(|imported| (imported.service.service.clone(), imported.service.version)).collect()
 }

@@ -8,7 +8,7 @@ use state::{Instance, Source, Table, View, Watches};
 
 use crate::limits::{EXPORTED_INSTANCES_MAX, EXPORTED_ROWS_PER_MESSAGE, EXPORTED_SERVICES_MAX};
 use crate::mesh;
-use crate::request::peering::{Exports, Known};
+use crate::request::peering::{Exports, ImportedVersions};
 
 impl Exports {
     /// Returns whether no service has changed.
@@ -18,7 +18,7 @@ impl Exports {
     }
 
     /// Updates the versions that the peer has after it has received these changes.
-    pub fn add_to(&self, known: &mut Known) {
+    pub fn add_to(&self, known: &mut ImportedVersions) {
         known.extend(self.services.iter().map(|service| (service.service.clone(), service.version)));
         known.retain(|name, _| !self.removed.contains(name));
     }
@@ -73,7 +73,7 @@ fn overall_check(instance: &Instance) -> Option<HealthCheck> {
 
 /// Returns the changes for a peer that has `known`. Large changes are split.
 #[must_use]
-pub fn changes(view: &View, peer: &str, known: &Known) -> Exports {
+pub fn changes(view: &View, peer: &str, known: &ImportedVersions) -> Exports {
     let exported = exported_services(view, peer);
     let removed = known.keys().filter(|name| exported.binary_search(name).is_err()).cloned().collect();
     let roots = view.mesh_ca().map(|ca| ca.roots.iter().map(|root| root.root_cert.clone()).collect());

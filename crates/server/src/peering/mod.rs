@@ -15,4 +15,6 @@ pub use exports::{changes, exported_services, watches};
 pub use rules::{Local, TokenRequest, delete, establish, generate, put, remove, server_name, trust, with_state};
 pub use token::PeeringToken;
 
-pub use crate::request::peering::{Exports, Known, PeerCall, PeerMessage, PeerReply, PeeringQuery, PeeringRequest};
+pub use crate::request::peering::{
+    Exports, ImportedVersions, PeerCall, PeerMessage, PeerReply, PeeringQuery, PeeringRequest,
+};

@@ -15,7 +15,7 @@ use model::{
     AutopilotChange, AutopilotConfig, AutopilotHealth, AutopilotState, CheckServiceNode, DatacenterCoordinates,
     Deregistration, HealthCheck, Key, KvEntry, KvSince, KvVersion, Node, NodeCoordinate, NodeName, NodeServices,
     PreparedQuery, QueryExecution, RaftConfiguration, Registration, Replication, ServerId, ServiceInstance,
-    ServiceName, ServiceQuery, ServiceUsage, Session, SessionId, TextMap, Token, TxnAnswer, TxnLook, TxnOp,
+    ServiceName, ServiceQuery, ServiceUsage, Session, SessionId, TextMap, Token, TxnAnswer, TxnOp, TxnRead,
 };
 pub use model::{KvChange, KvCopy, KvVerb};
 use serde::{Deserialize, Serialize};
@@ -169,7 +169,7 @@ pub enum Query {
     /// Sessions of a node.
     NodeSessions { node: NodeName },
     /// Read-only transaction. Never blocks.
-    Txn { operations: Vec<TxnLook> },
+    Txn { operations: Vec<TxnRead> },
     /// Instances of all services with their checks. `passing` is as in [`Query::ServiceHealth`].
     AllHealth { tags: Vec<String>, passing: bool, meta: TextMap },
     /// Changes of the keys under a prefix since an index. Blocks like [`Query::KvList`].

@@ -66,7 +66,7 @@ pub enum PeerMessage {
     /// Request the versions of the sender's services that the receiver has imported.
     Versions,
     /// Request changes of the services that the receiver exports. The response is delayed if there are none.
-    Pull(Known),
+    Pull(ImportedVersions),
     /// Send changes of the services that the sender exports.
     Push(Exports),
     /// Notify the receiver that the peering is being deleted.
@@ -77,7 +77,7 @@ pub enum PeerMessage {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum PeerReply {
     /// Response to [`PeerMessage::Versions`].
-    Versions(Known),
+    Versions(ImportedVersions),
     /// Response to [`PeerMessage::Pull`].
     Exports(Exports),
     /// Response to the other messages.
@@ -103,4 +103,4 @@ pub struct Exports {
 }
 
 /// Services that a peer has imported, with their versions.
-pub type Known = BTreeMap<ServiceName, ExportVersion>;
+pub type ImportedVersions = BTreeMap<ServiceName, ExportVersion>;

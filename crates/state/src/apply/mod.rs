@@ -12,7 +12,7 @@ mod txn;
 
 use model::{Intention, Timestamp};
 
-pub(crate) use txn::look_all;
+pub(crate) use txn::read_all;
 
 use crate::command::{Command, CommandError, DeleteIntention};
 use crate::outcome::Outcome;

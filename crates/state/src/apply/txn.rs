@@ -5,7 +5,7 @@
 //! succeeds.
 
 use model::{HealthCheck, Key, KvChange, KvEntry, KvVerb, Node, NodeName, NodeService, ObjectVerb, Registration};
-use model::{TxnAnswer, TxnLook, TxnOp, TxnResult, quoted};
+use model::{TxnAnswer, TxnOp, TxnRead, TxnResult, quoted};
 use std::sync::Arc;
 
 use super::kv::apply_kv;
@@ -30,17 +30,17 @@ pub(crate) fn apply_txn(draft: &mut Draft, index: u64, operations: Vec<TxnOp>) -
 }
 
 /// Executes a read-only transaction.
-pub(crate) fn look_all(tables: &Tables, operations: &[TxnLook]) -> TxnAnswer {
+pub(crate) fn read_all(tables: &Tables, operations: &[TxnRead]) -> TxnAnswer {
     let mut answer = TxnAnswer::default();
     for (at, operation) in operations.iter().enumerate() {
-        answer.note(at, look(tables, operation));
+        answer.note(at, read_txn(tables, operation));
     }
     answer.settled()
 }
 
 fn may_fail(operation: &TxnOp) -> bool {
     match operation {
-        TxnOp::Look(TxnLook::KvTree { .. } | TxnLook::KvGetOrEmpty { .. }) => false,
+        TxnOp::Look(TxnRead::KvTree { .. } | TxnRead::KvGetOrEmpty { .. }) => false,
         TxnOp::Kv(change) => !matches!(change.verb, KvVerb::Set | KvVerb::Delete | KvVerb::DeleteTree),
         TxnOp::Look(_) | TxnOp::Node { .. } | TxnOp::Service { .. } | TxnOp::Check { .. } => true,
     }
@@ -56,7 +56,7 @@ fn run(draft: &mut Draft, index: u64, operations: Vec<TxnOp>) -> TxnAnswer {
 
 fn apply_operation(draft: &mut Draft, index: u64, operation: TxnOp) -> Results {
     match operation {
-        TxnOp::Look(it) => look(&draft.tables, &it),
+        TxnOp::Look(it) => read_txn(&draft.tables, &it),
         TxnOp::Kv(change) => change_key(draft, index, change),
         TxnOp::Node { verb, node } => change_node(draft, index, verb, &node),
         TxnOp::Service { verb, node, service } => change_service(draft, index, verb, &node, service),
@@ -181,20 +181,20 @@ fn stale(verb: ObjectVerb, object: &str) -> String {
     format!("failed to {verb} {object}, index is stale")
 }
 
-fn look(tables: &Tables, operation: &TxnLook) -> Results {
+fn read_txn(tables: &Tables, operation: &TxnRead) -> Results {
     match operation {
-        TxnLook::KvGet { key } => match tables.kv.get(key) {
+        TxnRead::KvGet { key } => match tables.kv.get(key) {
             Some(entry) => Ok(vec![TxnResult::Kv(Arc::clone(entry))]),
             None => Err(format!("key {} doesn't exist", quoted(key.as_bytes()))),
         },
-        TxnLook::KvGetOrEmpty { key } => {
+        TxnRead::KvGetOrEmpty { key } => {
             let empty = || Arc::new(KvEntry { key: key.clone(), ..KvEntry::default() });
             Ok(vec![TxnResult::Kv(tables.kv.get(key).map_or_else(empty, Arc::clone))])
         }
-        TxnLook::KvTree { prefix } => {
+        TxnRead::KvTree { prefix } => {
             Ok(tables.kv.prefix(prefix).map(|entry| TxnResult::Kv(Arc::clone(entry))).collect())
         }
-        TxnLook::KvIndex { key, index } => match tables.kv.get(key) {
+        TxnRead::KvIndex { key, index } => match tables.kv.get(key) {
             Some(entry) if entry.modify_index == *index => Ok(without_value(tables, key)),
             Some(entry) => Err(format!(
                 "failed index check for key {}, current modify index {} != {index}",
@@ -203,7 +203,7 @@ fn look(tables: &Tables, operation: &TxnLook) -> Results {
             )),
             None => Err(format!("failed to check index, key {} doesn't exist", quoted(key.as_bytes()))),
         },
-        TxnLook::KvSession { key, session } => match tables.kv.get(key) {
+        TxnRead::KvSession { key, session } => match tables.kv.get(key) {
             Some(entry) if entry.session == *session => Ok(without_value(tables, key)),
             Some(entry) => Err(format!(
                 "failed session check for key {}, current session {} != {}",
@@ -213,31 +213,31 @@ fn look(tables: &Tables, operation: &TxnLook) -> Results {
             )),
             None => Err(format!("failed to check session, key {} doesn't exist", quoted(key.as_bytes()))),
         },
-        TxnLook::KvAbsent { key } if tables.kv.get(key).is_some() => {
+        TxnRead::KvAbsent { key } if tables.kv.get(key).is_some() => {
             Err(format!("key {} exists", quoted(key.as_bytes())))
         }
-        TxnLook::KvAbsent { .. } => Ok(Vec::new()),
-        TxnLook::Node { .. } | TxnLook::Service { .. } | TxnLook::Check { .. } => look_at_object(tables, operation),
-        TxnLook::Refused { what } => Err(what.clone()),
+        TxnRead::KvAbsent { .. } => Ok(Vec::new()),
+        TxnRead::Node { .. } | TxnRead::Service { .. } | TxnRead::Check { .. } => read_object(tables, operation),
+        TxnRead::Refused { what } => Err(what.clone()),
     }
 }
 
-fn look_at_object(tables: &Tables, operation: &TxnLook) -> Results {
+fn read_object(tables: &Tables, operation: &TxnRead) -> Results {
     match operation {
-        TxnLook::Node { id, node } => {
+        TxnRead::Node { id, node } => {
             check_uuid(id)?;
             let found = if id.is_empty() { tables.node(node) } else { tables.node_by_id(id) };
             found
                 .map(|node| vec![TxnResult::Node(Arc::clone(node))])
                 .ok_or(format!("node {} doesn't exist", quoted(node.as_bytes())))
         }
-        TxnLook::Service { node, id } => {
+        TxnRead::Service { node, id } => {
             let found = tables.instance(node, id).map(|found| vec![TxnResult::Service(Arc::clone(&found.service))]);
             found.ok_or_else(|| {
                 format!("service {} on node {} doesn't exist", quoted(id.as_bytes()), quoted(node.as_bytes()))
             })
         }
-        TxnLook::Check { node, id } => {
+        TxnRead::Check { node, id } => {
             let found = tables.check(node, id).map(|check| vec![TxnResult::Check(Arc::clone(check))]);
             found.ok_or_else(|| {
                 format!("check {} on node {} doesn't exist", quoted(id.as_bytes()), quoted(node.as_bytes()))

@@ -7,16 +7,16 @@ use model::{
     AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken, MANAGEMENT_POLICY_ID, format_duration,
 };
 
-use super::Fate;
+use super::RecordHandling;
 use super::value::Value;
 use crate::tables::Draft;
 
 /// Converts a token. A token without an accessor ID is from before Consul 1.4 and was never upgraded. It is not
 /// supported.
-pub(super) fn token(draft: &mut Draft, record: &Value) -> io::Result<Fate> {
+pub(super) fn token(draft: &mut Draft, record: &Value) -> io::Result<RecordHandling> {
     let mut token: AclToken = record.parse_with_bytes(&["CreateTime", "ExpirationTime"])?;
     if token.accessor_id.is_empty() {
-        return Ok(Fate::LeftOut);
+        return Ok(RecordHandling::LeftOut);
     }
     token.create_time = record.get("CreateTime").time().unwrap_or_default();
     token.expiration_time = record.get("ExpirationTime").time();
@@ -26,7 +26,7 @@ pub(super) fn token(draft: &mut Draft, record: &Value) -> io::Result<Fate> {
         token.policies.push(AclLink { id: MANAGEMENT_POLICY_ID.to_owned(), name: String::new() });
     }
     draft.place_token(token);
-    Ok(Fate::Taken)
+    Ok(RecordHandling::Taken)
 }
 
 pub(super) fn policy(draft: &mut Draft, record: &Value) -> io::Result<()> {
@@ -93,7 +93,7 @@ mod tests {
             ("Hash", Value::Bytes(vec![0xff, 1])),
             ("ModifyIndex", Value::Uint(29)),
         ]);
-        assert!(matches!(token(&mut draft, &record).expect("a token"), Fate::Taken));
+        assert!(matches!(token(&mut draft, &record).expect("a token"), RecordHandling::Taken));
         let token = draft.tables.acl.secrets.get(b"s1").expect("it is found by its secret");
         assert_eq!(token.policies, [AclLink { id: "p1".to_owned(), name: String::new() }]);
         assert_eq!(token.create_time.to_rfc3339(), "2026-11-22T19:27:41.582178397Z");
@@ -111,7 +111,7 @@ mod tests {
                 ("CreateTime", Value::Bytes(ZERO.to_vec())),
             ])
         };
-        assert!(matches!(token(&mut draft, &old("")).expect("a record"), Fate::LeftOut));
+        assert!(matches!(token(&mut draft, &old("")).expect("a record"), RecordHandling::LeftOut));
         token(&mut draft, &old("a1")).expect("a token");
         let token = draft.tables.acl.secrets.get(b"s1").expect("it is found by its secret");
         assert_eq!(token.policies[0].id, MANAGEMENT_POLICY_ID);

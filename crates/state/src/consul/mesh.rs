@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::{Intention, Json};
 
 use super::value::{Reader, Value, invalid};
-use super::{EntryReader, Fate};
+use super::{EntryReader, RecordHandling};
 use crate::tables::Draft;
 
 pub(super) fn intention(draft: &mut Draft, record: &Value) -> io::Result<()> {
@@ -20,7 +20,7 @@ pub(super) fn intention(draft: &mut Draft, record: &Value) -> io::Result<()> {
 
 /// Converts a config entry. The record is a byte string with two values: the kind, and a map whose `Entry` is either a
 /// map or, for some kinds, a byte string that contains one.
-pub(super) fn config_entry(draft: &mut Draft, record: &Value, read_entry: EntryReader) -> io::Result<Fate> {
+pub(super) fn config_entry(draft: &mut Draft, record: &Value, read_entry: EntryReader) -> io::Result<RecordHandling> {
     let mut reader = Reader::new(record.bytes());
     let _kind = reader.value()?;
     let request = reader.value()?;
@@ -34,5 +34,5 @@ pub(super) fn config_entry(draft: &mut Draft, record: &Value, read_entry: EntryR
     entry.create_index = fields.get("CreateIndex").number();
     entry.modify_index = fields.get("ModifyIndex").number();
     draft.place_config_entry(Arc::new(entry));
-    Ok(Fate::Taken)
+    Ok(RecordHandling::Taken)
 }

@@ -6,8 +6,8 @@
 //! another table, add a function for its type here. Unsupported records are skipped and counted.
 
 mod acl;
-mod authority;
 mod catalog;
+mod connect_ca;
 mod coordinate;
 mod kv;
 mod mesh;
@@ -20,13 +20,13 @@ use std::sync::Arc;
 
 use model::{ConfigEntry, Json};
 
-use self::authority::Authority;
+use self::connect_ca::Authority;
 use self::value::{Reader, Value};
 use crate::inventory::{Inventory, SnapshotError};
 use crate::tables::Draft;
 
 /// Handling of a record.
-enum Fate {
+enum RecordHandling {
     Taken,
     LeftOut,
 }
@@ -59,7 +59,7 @@ pub(crate) fn read(
             22 => mesh::config_entry(&mut draft, &record, read_entry).map_err(foreign)?,
             _ => read_record(&mut draft, kind, &record).map_err(foreign)?,
         };
-        inventory.note(name(kind), reader.count, matches!(fate, Fate::LeftOut));
+        inventory.note(name(kind), reader.count, matches!(fate, RecordHandling::LeftOut));
         reader.restart();
         number += 1;
     }
@@ -69,7 +69,7 @@ pub(crate) fn read(
     Ok(draft)
 }
 
-fn read_record(draft: &mut Draft, kind: u8, record: &Value) -> std::io::Result<Fate> {
+fn read_record(draft: &mut Draft, kind: u8, record: &Value) -> std::io::Result<RecordHandling> {
     match kind {
         0 => catalog::register(draft, record)?,
         2 => kv::entry(draft, record),
@@ -87,9 +87,9 @@ fn read_record(draft: &mut Draft, kind: u8, record: &Value) -> std::io::Result<F
         27 => acl::auth_method(draft, record)?,
         // Incomplete chunked writes of Consul's Raft log. Consul discards them as well.
         29 => {}
-        _ => return Ok(Fate::LeftOut),
+        _ => return Ok(RecordHandling::LeftOut),
     }
-    Ok(Fate::Taken)
+    Ok(RecordHandling::Taken)
 }
 
 /// Returns Consul's name of a record type.

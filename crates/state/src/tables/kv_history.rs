@@ -43,14 +43,14 @@ impl Stamp for Arc<KeyHistory> {
 
 /// Data that only the writer needs: the end of each version, for finding the oldest one, and the total size.
 #[derive(Default)]
-pub(crate) struct Ledger {
+pub(crate) struct HistoryIndex {
     /// Index at which a version ended, with its key. One element can represent two versions of a key.
     ends: BTreeSet<(u64, Key)>,
     bytes: u64,
 }
 
 /// State of a key at an index.
-pub(crate) enum Past<'a> {
+pub(crate) enum HistoricValue<'a> {
     Entry(&'a Arc<KvEntry>),
     Absent,
     /// The state before this index is unknown.
@@ -63,20 +63,25 @@ fn bytes_of(key: &Key, version: &KvVersion) -> u64 {
 }
 
 impl Tables {
-    pub(crate) fn key_at(&self, key: &Key, index: u64) -> Past<'_> {
+    pub(crate) fn key_at(&self, key: &Key, index: u64) -> HistoricValue<'_> {
         let past = self.key_history.get(key);
         self.past_of(self.kv.get(key), past, index)
     }
 
-    fn past_of<'a>(&'a self, now: Option<&'a Arc<KvEntry>>, past: Option<&'a Arc<KeyHistory>>, index: u64) -> Past<'a> {
+    fn past_of<'a>(
+        &'a self,
+        now: Option<&'a Arc<KvEntry>>,
+        past: Option<&'a Arc<KeyHistory>>,
+        index: u64,
+    ) -> HistoricValue<'a> {
         if let Some(entry) = now.filter(|entry| entry.modify_index <= index) {
-            return Past::Entry(entry);
+            return HistoricValue::Entry(entry);
         }
         if let Some(version) = past.and_then(|past| past.versions.iter().rfind(|version| version.index <= index)) {
-            return version.entry.as_ref().map_or(Past::Absent, Past::Entry);
+            return version.entry.as_ref().map_or(HistoricValue::Absent, HistoricValue::Entry);
         }
         let floor = past.map_or(0, |past| past.floor).max(self.history.floor);
-        if index < floor { Past::UnknownBefore(floor) } else { Past::Absent }
+        if index < floor { HistoricValue::UnknownBefore(floor) } else { HistoricValue::Absent }
     }
 
     /// Returns the entries under a prefix as of an index, in key order. If they are unknown, returns the index from
@@ -98,9 +103,9 @@ impl Tables {
             let key = next.clone();
             let entry = now.next_if(|entry| entry.key == key);
             match self.past_of(entry, past.next_if(|history| history.key == key), index) {
-                Past::Entry(entry) => found.push(Arc::clone(entry)),
-                Past::Absent => {}
-                Past::UnknownBefore(floor) => return Err(floor),
+                HistoricValue::Entry(entry) => found.push(Arc::clone(entry)),
+                HistoricValue::Absent => {}
+                HistoricValue::UnknownBefore(floor) => return Err(floor),
             }
         }
     }
@@ -113,7 +118,7 @@ impl Draft {
         if self.tables.history.limits.is_on() && entry.modify_index < index {
             let (time, from) = (entry.modify_time, entry.modify_index);
             let version = KvVersion { index: from, until: index, time, entry: Some(Arc::clone(entry)) };
-            self.keep(index, &entry.key, version);
+            self.insert_version(index, &entry.key, version);
         }
     }
 
@@ -121,11 +126,11 @@ impl Draft {
     pub(crate) fn remember_deletion(&mut self, index: u64, entry: &Arc<KvEntry>) {
         if self.tables.history.limits.is_on() {
             self.remember(index, entry);
-            self.keep(index, &entry.key, KvVersion { index, until: index, time: self.time, entry: None });
+            self.insert_version(index, &entry.key, KvVersion { index, until: index, time: self.time, entry: None });
         }
     }
 
-    fn keep(&mut self, index: u64, key: &Key, version: KvVersion) {
+    fn insert_version(&mut self, index: u64, key: &Key, version: KvVersion) {
         let mut history = self.tables.key_history.get(key).map_or_else(
             || KeyHistory { key: key.clone(), ..KeyHistory::default() },
             |history| KeyHistory::clone(history),
@@ -182,7 +187,7 @@ impl Draft {
         let before = std::mem::replace(&mut self.tables.history.limits, limits);
         if !limits.is_on() {
             self.tables.key_history.remove_prefix(&[], &mut self.changes);
-            self.ledger = Ledger::default();
+            self.ledger = HistoryIndex::default();
             self.tables.history.floor = 0;
             return;
         }

@@ -36,7 +36,7 @@ use crate::watch::Changes;
 
 pub(crate) use acl::{AclTables, BOOTSTRAP};
 pub(crate) use indexes::{EXTINCTION, FORGOTTEN, MESH_EXTINCTION, mesh_key, service_key};
-pub(crate) use kv_history::{HistoryState, KeyHistory, Ledger, Past};
+pub(crate) use kv_history::{HistoricValue, HistoryIndex, HistoryState, KeyHistory};
 pub(crate) use nodes::NodePlan;
 pub use peerings::Imported;
 
@@ -123,7 +123,7 @@ pub(crate) struct Draft {
     /// Tombstones sorted by index.
     pub(crate) graveyard: VecDeque<(u64, Key)>,
     /// Ends of previous versions of keys.
-    pub(crate) ledger: Ledger,
+    pub(crate) ledger: HistoryIndex,
     /// Time of the change that is being applied; 0 if unknown.
     pub(crate) time: Timestamp,
 }
@@ -136,7 +136,7 @@ impl Draft {
 
     /// Like [`Self::rehearsal`], for published tables.
     pub(crate) fn trial(tables: &Tables) -> Self {
-        let (changes, graveyard, ledger) = (Changes::ignored(), VecDeque::new(), Ledger::default());
+        let (changes, graveyard, ledger) = (Changes::ignored(), VecDeque::new(), HistoryIndex::default());
         Self { tables: tables.clone(), changes, graveyard, ledger, time: Timestamp::default() }
     }
 }

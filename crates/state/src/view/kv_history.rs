@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::{Key, KvEntry, KvVersion};
 
 use super::View;
-use crate::tables::Past;
+use crate::tables::HistoricValue;
 
 /// Reason why a past state is not available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,9 +57,9 @@ impl View {
     pub fn kv_at(&self, key: &Key, index: u64) -> Result<Option<Arc<KvEntry>>, HistoryError> {
         self.check_index(index)?;
         match self.tables.key_at(key, index) {
-            Past::Entry(entry) => Ok(Some(Arc::clone(entry))),
-            Past::Absent => Ok(None),
-            Past::UnknownBefore(oldest) => Err(HistoryError::Forgotten { index, oldest }),
+            HistoricValue::Entry(entry) => Ok(Some(Arc::clone(entry))),
+            HistoricValue::Absent => Ok(None),
+            HistoricValue::UnknownBefore(oldest) => Err(HistoryError::Forgotten { index, oldest }),
         }
     }
 

@@ -13,7 +13,7 @@ const TEXT_MAX: usize = 512;
 const SECRET_PATHS: [&str; 3] = ["/v1/acl/info/", "/v1/acl/clone/", "/v1/acl/destroy/"];
 
 /// Audited request.
-pub struct Asked<'a> {
+pub struct AuditedRequest<'a> {
     /// ID shared by the two events of a request.
     pub id: Uuid,
     /// Method.
@@ -53,7 +53,7 @@ fn now() -> String {
 }
 
 /// Returns the event as JSON, in the format of Consul Enterprise.
-pub fn text(asked: &Asked<'_>, stage: &Stage) -> String {
+pub fn text(asked: &AuditedRequest<'_>, stage: &Stage) -> String {
     let created = now();
     let (stage, response) = match stage {
         Stage::Start => ("OperationStart", None),
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn secrets_in_paths_and_long_texts_are_left_out() {
         let long = "é".repeat(1000);
-        let mut asked = Asked {
+        let mut asked = AuditedRequest {
             id: Uuid::nil(),
             method: "PUT",
             path: "/v1/acl/destroy/5ec2e7",

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use config::AuditSink;
 
-pub use event::{Asked, Stage};
+pub use event::{AuditedRequest, Stage};
 
 use crate::Counter;
 use crate::background_writer::BackgroundWriter;
@@ -42,7 +42,7 @@ impl Audit {
     }
 
     /// Records an event without blocking.
-    pub fn note(&self, asked: &Asked<'_>, stage: &Stage) {
+    pub fn note(&self, asked: &AuditedRequest<'_>, stage: &Stage) {
         if !self.0.put(event::text(asked, stage)) {
             LOST.count();
         }

@@ -65,7 +65,7 @@ impl Monitors {
         watchers.iter().map(|watcher| watcher.verbosity).max()
     }
 
-    pub(super) fn tell(&self, target: &str, level: &Level, line: &Line) {
+    pub(super) fn broadcast(&self, target: &str, level: &Level, line: &Line) {
         let watchers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for watcher in watchers.iter().filter(|watcher| watcher.verbosity.admits(target, level)) {
             let text = if watcher.json { line.json() } else { line.text().trim_start().to_owned() };

@@ -79,7 +79,7 @@ impl<S: Subscriber> Layer<S> for Events {
             return;
         }
         let line = Line::of(event);
-        self.0.monitors.tell(target, level, &line);
+        self.0.monitors.broadcast(target, level, &line);
         if self.0.verbosity().admits(target, level) {
             self.0.lines.put(line);
         }

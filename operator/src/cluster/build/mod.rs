@@ -13,7 +13,7 @@ use operator_api::{ConsulCluster, ConsulClusterSpec, CoreDnsMode, InheritedMetad
 use serde_json::{Value, json};
 
 use super::names::Names;
-use super::plan::Memory;
+use super::plan::PlanState;
 use crate::hash::hash;
 use crate::secrets::Material;
 
@@ -45,7 +45,7 @@ pub struct Input<'a> {
     /// The operator's own image and version.
     pub defaults: &'a Defaults,
     /// Decisions of earlier reconciliations.
-    pub memory: &'a Memory,
+    pub memory: &'a PlanState,
     /// Keys and tokens.
     pub material: &'a Material,
     /// Address of the DNS Service, once Kubernetes has assigned it.

@@ -1,6 +1,6 @@
 //! Selection of the next disruptive action from the observed state. Pure: the time is an argument.
 //!
-//! [`plan`] gets the wanted state, the observed state and the decisions of earlier reconciliations ([`Memory`], kept in
+//! [`plan`] gets the wanted state, the observed state and the decisions of earlier reconciliations ([`PlanState`], kept in
 //! the status). It returns at most one [`Action`] and the new memory, which is stored before the action is executed.
 //! Each action can be repeated, so another operator can continue after an interruption at any point.
 
@@ -32,7 +32,7 @@ pub const SETTLED_SECONDS: i64 = 3;
 
 /// Parts of the spec that are relevant for planning.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Wanted {
+pub struct PlanSpec {
     /// The cluster's name.
     pub cluster: String,
     /// Name of the StatefulSet, which is the prefix of the pods' names.
@@ -55,7 +55,7 @@ pub struct Wanted {
     pub request: Option<Request>,
 }
 
-impl Wanted {
+impl PlanSpec {
     /// Returns the relevant parts of the spec.
     pub fn of(cluster: &ConsulCluster, request: Option<Request>, now: i64) -> Self {
         let spec = &cluster.spec;
@@ -77,7 +77,7 @@ impl Wanted {
     }
 }
 
-impl Memory {
+impl PlanState {
     /// Returns the earlier decisions from the status.
     pub fn of(cluster: &ConsulCluster) -> Self {
         let status = cluster.status.clone().unwrap_or_default();
@@ -99,7 +99,7 @@ impl Memory {
 
 /// Decisions of earlier reconciliations.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Memory {
+pub struct PlanState {
     /// Current target number of servers, which approaches the requested number. 0 before the first reconciliation.
     pub size: i32,
     /// The cluster was bootstrapped. After that, no server may bootstrap another one.
@@ -155,7 +155,7 @@ pub struct Plan {
     /// Next action.
     pub action: Action,
     /// Decisions to store before the action is executed.
-    pub memory: Memory,
+    pub memory: PlanState,
     /// Result of the one-time operation, if it ended.
     pub finished: Option<RequestResult>,
 }
@@ -202,14 +202,14 @@ impl Step {
 }
 
 /// Common inputs of all parts of a plan.
-struct Scene<'a> {
-    wanted: &'a Wanted,
+struct PlanInputs<'a> {
+    wanted: &'a PlanSpec,
     observed: &'a Observed,
-    memory: &'a Memory,
+    memory: &'a PlanState,
     now: i64,
 }
 
-impl Scene<'_> {
+impl PlanInputs<'_> {
     fn pod(&self, name: &str) -> Option<&ServerPod> {
         self.observed.pods.iter().find(|pod| pod.name == name)
     }
@@ -265,9 +265,9 @@ impl Scene<'_> {
 }
 
 /// Returns the next action. `now` is in seconds since 1970.
-pub fn plan(wanted: &Wanted, observed: &Observed, memory: &Memory, now: i64) -> Plan {
+pub fn plan(wanted: &PlanSpec, observed: &Observed, memory: &PlanState, now: i64) -> Plan {
     let mut next = remembered(wanted, observed, memory);
-    let scene = Scene { wanted, observed, memory: &next, now };
+    let scene = PlanInputs { wanted, observed, memory: &next, now };
     let (step, finished) = if observed.raft.is_none() { quorum::without_leader(&scene) } else { with_leader(&scene) };
     let recovery = match (&finished, &step) {
         (Some(_), _) => None,
@@ -294,9 +294,9 @@ pub fn plan(wanted: &Wanted, observed: &Observed, memory: &Memory, now: i64) -> 
 }
 
 /// Result of a request: whether it succeeded, and a message.
-type Ending = (bool, String);
+type RequestOutcome = (bool, String);
 
-fn with_leader(scene: &Scene<'_>) -> (Option<Step>, Option<Ending>) {
+fn with_leader(scene: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
     let step = scale::stale_peer(scene)
         .or_else(|| scale::finish_removal(scene))
         .or_else(|| scale::lost_volume(scene))
@@ -311,7 +311,7 @@ fn with_leader(scene: &Scene<'_>) -> (Option<Step>, Option<Ending>) {
 }
 
 /// Returns the memory, updated from the observed state.
-fn remembered(wanted: &Wanted, observed: &Observed, memory: &Memory) -> Memory {
+fn remembered(wanted: &PlanSpec, observed: &Observed, memory: &PlanState) -> PlanState {
     let mut next = memory.clone();
     if next.size == 0 {
         // If the memory is empty but servers exist, they must not be removed at once.

@@ -3,7 +3,7 @@
 
 use operator_api::status::RaftRecovery;
 
-use super::{Action, Ending, Scene, Step, time_seconds, update};
+use super::{Action, PlanInputs, RequestOutcome, Step, time_seconds, update};
 use crate::cluster::fetch::{Observed, ServerPod};
 use crate::cluster::names::PORT_RPC;
 use crate::cluster::request::Act;
@@ -15,7 +15,7 @@ pub const RECOVER: &str = "RecoverQuorum";
 const RETRY_SECONDS: i64 = 60;
 
 /// Returns the actions that are possible without a leader.
-pub fn without_leader(scene: &Scene<'_>) -> (Option<Step>, Option<Ending>) {
+pub fn without_leader(scene: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
     if let Some(Act::RecoverQuorum { confirm }) = scene.wanted.request.as_ref().map(|request| &request.act) {
         let cluster = &scene.wanted.cluster;
         if confirm != cluster {
@@ -43,7 +43,7 @@ fn survivors<'a>(observed: &'a Observed, voters: &[String]) -> Vec<&'a ServerPod
     observed.pods.iter().filter(|pod| pod.id.as_ref().is_some_and(|id| voters.contains(id))).collect()
 }
 
-fn recover(scene: &Scene<'_>) -> (Option<Step>, Option<Ending>) {
+fn recover(scene: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
     if scene.memory.recovery.is_none() {
         if !is_lost(scene.observed, &scene.memory.voters, scene.memory.size) {
             let why =
@@ -70,7 +70,7 @@ fn recover(scene: &Scene<'_>) -> (Option<Step>, Option<Ending>) {
 }
 
 /// Returns the remaining servers, for the agents' settings.
-pub fn recovery(scene: &Scene<'_>) -> Option<RaftRecovery> {
+pub fn recovery(scene: &PlanInputs<'_>) -> Option<RaftRecovery> {
     let id = scene.wanted.request.as_ref()?.id.clone();
     let peer = |pod: &ServerPod| {
         let address = pod.address.as_ref()?;
@@ -83,7 +83,7 @@ pub fn recovery(scene: &Scene<'_>) -> Option<RaftRecovery> {
 
 /// Restarts all servers if their number changed before the cluster was bootstrapped, because they still wait for the
 /// old number.
-fn begin_anew(scene: &Scene<'_>) -> Option<Step> {
+fn begin_anew(scene: &PlanInputs<'_>) -> Option<Step> {
     let wanted = scene.wanted.replicas;
     let waits = scene.observed.pods.iter().any(|pod| pod.address.is_none());
     if scene.memory.bootstrapped || scene.memory.size == wanted || !waits {
@@ -95,7 +95,7 @@ fn begin_anew(scene: &Scene<'_>) -> Option<Step> {
 }
 
 /// Replaces a server if none is ready, because the template never worked.
-fn sick_template(scene: &Scene<'_>) -> Option<Step> {
+fn sick_template(scene: &PlanInputs<'_>) -> Option<Step> {
     let outdated = update::outdated(scene);
     (scene.observed.well() == 0).then(|| outdated.first().map(|pod| update::restart(pod)))?
 }

@@ -1,13 +1,13 @@
 //! One-time operations that the plan executes. Rotations of keys and certificates are separate.
 
-use super::{Action, Ending, Scene, Step, time_seconds, update};
+use super::{Action, PlanInputs, RequestOutcome, Step, time_seconds, update};
 use crate::cluster::request::Act;
 
 const RESTART: &str = "Restart";
 const TRANSFER: &str = "TransferLeader";
 
 /// Returns the next step of the request, and its result if it has ended.
-pub fn next(scene: &Scene<'_>) -> (Option<Step>, Option<Ending>) {
+pub fn next(scene: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
     match scene.wanted.request.as_ref().map(|request| &request.act) {
         Some(Act::RotateGossipKey {} | Act::RotateCertificates { authority: true }) if scene.wanted.follows => {
             let reason = "the primary datacenter manages the gossip key and the CA: submit the request there";
@@ -28,7 +28,7 @@ pub fn next(scene: &Scene<'_>) -> (Option<Step>, Option<Ending>) {
     }
 }
 
-fn transfer(scene: &Scene<'_>, to: Option<&str>) -> (Option<Step>, Option<Ending>) {
+fn transfer(scene: &PlanInputs<'_>, to: Option<&str>) -> (Option<Step>, Option<RequestOutcome>) {
     let Some(name) = to else {
         let step = Step::new(TRANSFER, "TransferLeader", "", Action::TransferLeader { to: None });
         return (Some(step), Some((true, "another server leads".to_owned())));
@@ -43,7 +43,7 @@ fn transfer(scene: &Scene<'_>, to: Option<&str>) -> (Option<Step>, Option<Ending
     }
 }
 
-fn restart(scene: &Scene<'_>, name: &str) -> (Option<Step>, Option<Ending>) {
+fn restart(scene: &PlanInputs<'_>, name: &str) -> (Option<Step>, Option<RequestOutcome>) {
     let Some(pod) = scene.pod(name) else {
         return match scene.operation(RESTART) {
             Some(_) => (Some(Step::wait(RESTART, "AwaitServers", name)), None),
@@ -69,7 +69,7 @@ fn restart(scene: &Scene<'_>, name: &str) -> (Option<Step>, Option<Ending>) {
 }
 
 /// Restarts all servers through a new pod template, which contains the request's ID.
-fn restart_all(scene: &Scene<'_>) -> (Option<Step>, Option<Ending>) {
+fn restart_all(scene: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
     let id = scene.wanted.request.as_ref().map(|request| request.id.as_str()).unwrap_or_default();
     // The first reconciliation only stores the ID. The next one changes the template, and a later one observes the
     // change.
@@ -86,7 +86,7 @@ fn restart_all(scene: &Scene<'_>) -> (Option<Step>, Option<Ending>) {
 const RESTART_ALL: &str = "RestartAll";
 
 /// Returns the ID of a request that restarts all servers.
-pub fn restart_of_all(scene: &Scene<'_>) -> Option<String> {
+pub fn restart_of_all(scene: &PlanInputs<'_>) -> Option<String> {
     let request = scene.wanted.request.as_ref()?;
     matches!(request.act, Act::Restart { pod: None }).then(|| request.id.clone())
 }

@@ -1,6 +1,6 @@
 //! Scaling up and down, and replacement of servers whose volume is lost.
 
-use super::{Action, Scene, Step};
+use super::{Action, PlanInputs, Step};
 
 const DOWN: &str = "ScaleDown";
 const UP: &str = "ScaleUp";
@@ -8,7 +8,7 @@ const REPLACE: &str = "ReplaceServer";
 
 /// Removes a server from the Raft configuration if its pod came back with another disk. Requires that every pod has
 /// reported its ID, so that a server that is only down is not removed.
-pub fn stale_peer(scene: &Scene<'_>) -> Option<Step> {
+pub fn stale_peer(scene: &PlanInputs<'_>) -> Option<Step> {
     let pods = &scene.observed.pods;
     let complete = i32::try_from(pods.len()).is_ok_and(|count| count >= scene.memory.size)
         && pods.iter().all(|pod| pod.id.is_some());
@@ -21,7 +21,7 @@ pub fn stale_peer(scene: &Scene<'_>) -> Option<Step> {
 }
 
 /// Cleans up after the removal of a server: deletes its pod, then its volume.
-pub fn finish_removal(scene: &Scene<'_>) -> Option<Step> {
+pub fn finish_removal(scene: &PlanInputs<'_>) -> Option<Step> {
     let target = &scene.operation(DOWN)?.target;
     if (0..scene.memory.size).any(|ordinal| scene.name(ordinal) == *target) {
         return None;
@@ -42,7 +42,7 @@ pub fn finish_removal(scene: &Scene<'_>) -> Option<Step> {
 
 /// Replaces the volume of a server that cannot start because its volume is lost, if the others have a majority without
 /// it.
-pub fn lost_volume(scene: &Scene<'_>) -> Option<Step> {
+pub fn lost_volume(scene: &PlanInputs<'_>) -> Option<Step> {
     let patience = scene.wanted.replace_after?;
     let claims = scene.observed.claims.iter().filter(|claim| claim.lost && !claim.terminating);
     let (claim, pod) = claims
@@ -61,7 +61,7 @@ pub fn lost_volume(scene: &Scene<'_>) -> Option<Step> {
 }
 
 /// Reports whether the healthy voters are a majority without the server of a pod.
-fn majority_without(scene: &Scene<'_>, pod: &str) -> bool {
+fn majority_without(scene: &PlanInputs<'_>, pod: &str) -> bool {
     let id = scene.peer_of(pod).map(|peer| peer.id.clone());
     let rest = || scene.peers().iter().filter(|peer| peer.voter && Some(&peer.id) != id.as_ref());
     rest().filter(|peer| scene.is_well(peer)).count() * 2 > rest().count()
@@ -71,7 +71,7 @@ fn majority_without(scene: &Scene<'_>, pod: &str) -> bool {
 ///
 /// New servers all start at the same time: they have no vote until they have caught up, so they cannot affect the
 /// quorum. Servers are removed one at a time, in descending order, as a StatefulSet requires.
-pub fn resize(scene: &Scene<'_>) -> Option<Step> {
+pub fn resize(scene: &PlanInputs<'_>) -> Option<Step> {
     let (size, wanted) = (scene.memory.size, scene.wanted.replicas);
     if size > wanted {
         return Some(shrink(scene, &scene.name(size - 1)));
@@ -83,7 +83,7 @@ pub fn resize(scene: &Scene<'_>) -> Option<Step> {
     (scene.operation(UP).is_some() && voters < size).then(|| Step::wait(UP, "AwaitVotes", ""))
 }
 
-fn shrink(scene: &Scene<'_>, target: &str) -> Step {
+fn shrink(scene: &PlanInputs<'_>, target: &str) -> Step {
     let Some(peer) = scene.peer_of(target) else { return Step::resize(DOWN, target, scene.memory.size - 1) };
     if !majority_without(scene, target) {
         return Step::wait(DOWN, "AwaitOthers", target);

@@ -249,7 +249,7 @@ impl World {
         );
     }
 
-    fn is_settled(&self, wanted: &Wanted) -> bool {
+    fn is_settled(&self, wanted: &PlanSpec) -> bool {
         let size = usize::try_from(wanted.replicas).expect("a size");
         let pods: Vec<&Pod> = self.pods.iter().flatten().collect();
         self.size == wanted.replicas
@@ -283,17 +283,17 @@ fn event() -> impl Strategy<Value = Event> {
 
 fn run(events: &[(Event, usize)]) {
     let mut world = World::new(3);
-    let mut wanted = Wanted {
+    let mut wanted = PlanSpec {
         cluster: "c".to_owned(),
         servers: "s".to_owned(),
         replicas: 3,
         replace_after: Some(30),
         deletes_volumes: true,
         window_open: true,
-        ..Wanted::default()
+        ..PlanSpec::default()
     };
-    let mut memory = Memory::default();
-    let mut pass = |world: &mut World, wanted: &mut Wanted| {
+    let mut memory = PlanState::default();
+    let mut pass = |world: &mut World, wanted: &mut PlanSpec| {
         world.pass();
         let plan = plan(wanted, &world.observed(), &memory, world.now);
         memory = plan.memory.clone();

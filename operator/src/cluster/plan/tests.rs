@@ -49,28 +49,28 @@ fn observed(pods: &[(bool, &str)], leader: Option<i32>) -> Observed {
     }
 }
 
-fn wanted(replicas: i32) -> Wanted {
-    Wanted {
+fn wanted(replicas: i32) -> PlanSpec {
+    PlanSpec {
         cluster: "c".to_owned(),
         servers: "s".to_owned(),
         replicas,
         replace_after: Some(300),
         deletes_volumes: true,
         window_open: true,
-        ..Wanted::default()
+        ..PlanSpec::default()
     }
 }
 
-fn memory(size: i32) -> Memory {
-    Memory {
+fn memory(size: i32) -> PlanState {
+    PlanState {
         size,
         bootstrapped: true,
         voters: (0..size).map(|ordinal| format!("id-{ordinal}")).collect(),
-        ..Memory::default()
+        ..PlanState::default()
     }
 }
 
-fn act(wanted: &Wanted, observed: &Observed, size: i32) -> Action {
+fn act(wanted: &PlanSpec, observed: &Observed, size: i32) -> Action {
     plan(wanted, observed, &memory(size), NOW).action
 }
 
@@ -133,11 +133,11 @@ fn waits_until_the_statefulset_has_observed_its_spec() {
 #[test]
 fn supervised_updates_wait_before_the_leader_and_windows_before_all_servers() {
     let last = observed(&[(true, "new"), (true, "new"), (true, "old")], Some(2));
-    let supervised = Wanted { supervised: true, ..wanted(3) };
+    let supervised = PlanSpec { supervised: true, ..wanted(3) };
     assert_eq!(act(&supervised, &last, 3), Action::None);
-    let asked = Wanted { request: request(Act::Restart { pod: Some("s-2".to_owned()) }), ..supervised };
+    let asked = PlanSpec { request: request(Act::Restart { pod: Some("s-2".to_owned()) }), ..supervised };
     assert_eq!(act(&asked, &last, 3), transfer(0));
-    let closed = Wanted { window_open: false, ..wanted(3) };
+    let closed = PlanSpec { window_open: false, ..wanted(3) };
     assert_eq!(act(&closed, &observed(&[(true, "old"); 3], Some(0)), 3), Action::None);
     assert_eq!(act(&closed, &observed(&[(false, "old"), (true, "old"), (true, "old")], Some(1)), 3), restart(0));
 }
@@ -188,7 +188,7 @@ fn a_server_with_a_new_disk_replaces_its_old_peer() {
     // A server that has not reported its ID may be the missing one.
     replaced.pods[2].id = None;
     assert_eq!(act(&wanted(3), &replaced, 3), Action::None);
-    let others = Wanted { has_others: true, ..wanted(3) };
+    let others = PlanSpec { has_others: true, ..wanted(3) };
     replaced.pods[2].id = Some("id-2".to_owned());
     assert_eq!(act(&others, &replaced, 3), Action::None);
 }
@@ -202,7 +202,7 @@ fn a_lost_volume_is_replaced_after_a_while_and_never_the_last_majority() {
     assert_eq!(act(&wanted(3), &lost, 3), Action::None);
     lost.pods[2].homeless_since = Some(NOW - 300);
     assert_eq!(act(&wanted(3), &lost, 3), Action::RemovePeer { id: "id-2".to_owned() });
-    let manual = Wanted { replace_after: None, ..wanted(3) };
+    let manual = PlanSpec { replace_after: None, ..wanted(3) };
     assert_eq!(act(&manual, &lost, 3), Action::None);
     lost.raft.as_mut().expect("a leader").servers.pop();
     let new = Action::DeleteVolume { claim: "data-s-2".to_owned(), pod: Some("s-2".to_owned()) };
@@ -218,7 +218,7 @@ fn a_lost_majority_is_recovered_only_when_confirmed() {
     assert!(is_lost(&lost, &memory(3).voters, 3));
     assert_eq!(act(&wanted(3), &lost, 3), Action::None);
     let asked =
-        |confirm: &str| Wanted { request: request(Act::RecoverQuorum { confirm: confirm.to_owned() }), ..wanted(3) };
+        |confirm: &str| PlanSpec { request: request(Act::RecoverQuorum { confirm: confirm.to_owned() }), ..wanted(3) };
     let refused = plan(&asked("other"), &lost, &memory(3), NOW).finished.expect("it ends");
     assert!(!refused.succeeded && refused.message.contains("\"c\""), "{refused:?}");
     let first = plan(&asked("c"), &lost, &memory(3), NOW);
@@ -248,7 +248,7 @@ fn stopped_servers_are_not_treated_as_lost() {
 #[test]
 fn requests_end_when_they_are_done() {
     let well = observed(&[(true, "new"); 3], Some(0));
-    let asked = |act| Wanted { request: request(act), ..wanted(3) };
+    let asked = |act| PlanSpec { request: request(act), ..wanted(3) };
     let to = |pod: &str| asked(Act::TransferLeader { to: Some(pod.to_owned()) });
     assert_eq!(act(&to("s-1"), &well, 3), transfer(1));
     assert!(plan(&to("s-0"), &well, &memory(3), NOW).finished.expect("it ends").succeeded);
@@ -273,7 +273,7 @@ fn requests_end_when_they_are_done() {
 fn the_number_of_servers_can_change_before_the_bootstrap() {
     let mut waiting = observed(&[(false, "new"); 3], None);
     waiting.pods[2].address = None;
-    let new = Memory { size: 3, ..Memory::default() };
+    let new = PlanState { size: 3, ..PlanState::default() };
     let plan = plan(&wanted(1), &waiting, &new, NOW);
     assert_eq!(plan.memory.size, 1);
     assert!(matches!(plan.action, Action::Restart { pods } if pods.len() == 3));

@@ -2,13 +2,13 @@
 //! last and transfers leadership first. A healthy server is only restarted while all others are healthy.
 
 use super::request::restart_of_all;
-use super::{Action, Scene, Step};
+use super::{Action, PlanInputs, Step};
 use crate::cluster::fetch::ServerPod;
 
 const UPDATE: &str = "Update";
 
 /// Returns the next server to replace.
-pub fn next(scene: &Scene<'_>) -> Option<Step> {
+pub fn next(scene: &PlanInputs<'_>) -> Option<Step> {
     let outdated = outdated(scene);
     if outdated.is_empty() {
         return None;
@@ -35,7 +35,7 @@ pub fn next(scene: &Scene<'_>) -> Option<Step> {
 }
 
 /// Returns the pods that do not have the current template, once the StatefulSet controller has observed it.
-pub fn outdated<'a>(scene: &Scene<'a>) -> Vec<&'a ServerPod> {
+pub fn outdated<'a>(scene: &PlanInputs<'a>) -> Vec<&'a ServerPod> {
     let observed = scene.observed;
     let Some(revision) = observed.revision.as_ref().filter(|_| observed.servers.current) else { return Vec::new() };
     let is_outdated = |pod: &&ServerPod| !pod.terminating && pod.revision.as_ref().is_some_and(|own| own != revision);
@@ -43,7 +43,7 @@ pub fn outdated<'a>(scene: &Scene<'a>) -> Vec<&'a ServerPod> {
 }
 
 /// Restarts the leader after it has transferred leadership, if there is a successor.
-pub fn replace_leader(scene: &Scene<'_>, type_: &'static str, pod: &ServerPod) -> Step {
+pub fn replace_leader(scene: &PlanInputs<'_>, type_: &'static str, pod: &ServerPod) -> Step {
     match scene.successor(&pod.name) {
         Some(id) => Step::new(type_, "TransferLeader", &pod.name, Action::TransferLeader { to: Some(id) }),
         None => Step { type_, ..restart(pod) },

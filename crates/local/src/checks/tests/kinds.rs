@@ -19,7 +19,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::super::{docker, grpc, h2ping, os_service, tcp, udp};
 use super::*;
-use crate::{Ask, GrpcProbe, H2Probe, StandaloneCheckSpec};
+use crate::{GrpcProbe, H2Probe, ServerCall, StandaloneCheckSpec};
 
 /// Returns a certificate for `localhost`, and TLS settings that trust it.
 fn identity(folder: &std::path::Path) -> (TlsAcceptor, CheckTls) {
@@ -269,7 +269,7 @@ async fn the_service_manager_is_asked_for_the_state() {
 type Remote = tokio::sync::watch::Sender<(u64, Vec<Arc<HealthCheck>>)>;
 
 /// Responds to blocking queries for the checks of another node.
-fn servers(remote: &Arc<Remote>) -> Ask {
+fn servers(remote: &Arc<Remote>) -> ServerCall {
     let remote = Arc::clone(remote);
     Arc::new(move |request| {
         let mut state = remote.subscribe();

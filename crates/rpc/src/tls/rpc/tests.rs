@@ -24,13 +24,13 @@ fn strict_server(authority: &Authority, shown: &str) -> Arc<AgentTls> {
 
 /// Outcome on both sides: whether the connection used TLS, or the error.
 #[derive(Debug)]
-struct Met {
+struct HandshakeOutcome {
     caller: Result<u8, String>,
     called: Result<Caller, String>,
 }
 
 /// Opens one connection. The client sends the first byte of an RPC connection and expects the server to echo it.
-async fn meet(called: &Arc<AgentTls>, caller: &Arc<AgentTls>) -> Met {
+async fn handshake(called: &Arc<AgentTls>, caller: &Arc<AgentTls>) -> HandshakeOutcome {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback can be bound");
     let address = listener.local_addr().expect("bound");
     let (takes_tls, called) = (called.serves_rpc(), Arc::clone(called));
@@ -51,10 +51,10 @@ async fn meet(called: &Arc<AgentTls>, caller: &Arc<AgentTls>) -> Met {
         wire.reader.read_u8().await.map_err(|error| reason(&error))
     };
     let caller = calling.await;
-    Met { caller, called: serving.await.expect("no panic") }
+    HandshakeOutcome { caller, called: serving.await.expect("no panic") }
 }
 
-fn assert_failed(met: Met, caller: &str, called: &str) {
+fn assert_failed(met: HandshakeOutcome, caller: &str, called: &str) {
     let (told_caller, told_called) = (met.caller.expect_err("no connection"), met.called.expect_err("no connection"));
     assert!(told_caller.contains(caller), "the caller was told {told_caller:?}");
     assert!(told_called.contains(called), "the called side was told {told_called:?}");
@@ -67,17 +67,17 @@ async fn agents_with_and_without_tls_can_connect_unless_tls_is_required() {
     let (with, without) = (server(&authority, "one"), AgentTls::off());
     for called in [&with, &without] {
         for caller in [&with, &without] {
-            assert_eq!(meet(called, caller).await.caller, Ok(0xC0));
+            assert_eq!(handshake(called, caller).await.caller, Ok(0xC0));
         }
     }
     let minds = agent(false, TlsProtocol { verify_outgoing: true, ..authority.settings(None) }, false);
-    assert_eq!(meet(&with, &minds).await.caller, Ok(0xC0), "an authority is enough for a caller");
+    assert_eq!(handshake(&with, &minds).await.caller, Ok(0xC0), "an authority is enough for a caller");
     assert_failed(
-        meet(&without, &minds).await,
+        handshake(&without, &minds).await,
         "it has no certificate to speak TLS with",
         "this server has no cert_file",
     );
-    let met = meet(&strict_server(&authority, "one"), &without).await;
+    let met = handshake(&strict_server(&authority, "one"), &without).await;
     assert_eq!(met.caller, Ok(0xC0), "the first byte of an answer");
     assert_eq!(met.called.expect_err("plain text"), "Non-TLS connection attempted with VerifyIncoming set");
 }
@@ -95,32 +95,36 @@ async fn both_ends_are_told_what_is_wrong_with_a_certificate() {
         let shown = TlsProtocol { verify_outgoing: true, ..authority.settings(shown) };
         agent(true, TlsProtocol { ca_file: Some(ours.path("ca.pem")), ..shown }, true)
     };
-    assert_eq!(meet(&called, &caller(&ours, Some("good"))).await.caller, Ok(0xC0));
+    assert_eq!(handshake(&called, &caller(&ours, Some("good"))).await.caller, Ok(0xC0));
     assert_failed(
-        meet(&called, &caller(&ours, Some("old"))).await,
+        handshake(&called, &caller(&ours, Some("old"))).await,
         "the certificate of this agent has expired",
         "its certificate has expired",
     );
     assert_failed(
-        meet(&called, &caller(&theirs, Some("good"))).await,
+        handshake(&called, &caller(&theirs, Some("good"))).await,
         "it does not know the authority of this agent's certificate",
         "an authority that is not in ca_file",
     );
-    assert_failed(meet(&called, &caller(&ours, None)).await, "it wants a certificate", "it showed no certificate");
+    assert_failed(handshake(&called, &caller(&ours, None)).await, "it wants a certificate", "it showed no certificate");
     let good = caller(&ours, Some("good"));
-    assert_failed(meet(&server(&ours, "old"), &good).await, "its certificate has expired", "has expired");
+    assert_failed(handshake(&server(&ours, "old"), &good).await, "its certificate has expired", "has expired");
     assert_failed(
-        meet(&server(&theirs, "good"), &good).await,
+        handshake(&server(&theirs, "good"), &good).await,
         "signed by an authority that is not in ca_file",
         "it does not know the authority",
     );
     assert_failed(
-        meet(&server(&ours, "other"), &good).await,
+        handshake(&server(&ours, "other"), &good).await,
         "not for \"server.dc1.consul\"",
         "refuses the certificate",
     );
     let careless = agent(true, ours.settings(Some("good")), false);
-    assert_eq!(meet(&server(&ours, "other"), &careless).await.caller, Ok(0xC0), "names matter only when asked for");
+    assert_eq!(
+        handshake(&server(&ours, "other"), &careless).await.caller,
+        Ok(0xC0),
+        "names matter only when asked for"
+    );
 }
 
 #[tokio::test]
@@ -129,9 +133,9 @@ async fn a_client_with_a_certificate_of_the_same_authority_is_not_a_server() {
     authority.issue("server", "server.dc1.consul", 2090);
     authority.issue("client", "client.dc1.consul", 2090);
     let called = strict_server(&authority, "server");
-    let as_server = meet(&called, &server(&authority, "server")).await.called.expect("it may connect");
+    let as_server = handshake(&called, &server(&authority, "server")).await.called.expect("it may connect");
     assert_eq!(called.check_server(&as_server), Ok(()));
-    let as_client = meet(&called, &server(&authority, "client")).await.called.expect("it may connect");
+    let as_client = handshake(&called, &server(&authority, "client")).await.called.expect("it may connect");
     let error = called.check_server(&as_client).expect_err("it is no server");
     assert!(error.contains("server.dc1.consul"), "{error}");
     let lax = agent(true, TlsProtocol { verify_incoming: true, ..authority.settings(Some("server")) }, false);
@@ -145,13 +149,13 @@ async fn one_self_signed_certificate_serves_as_authority_and_as_certificate() {
     let authority = Authority::new("all in one");
     let both = TlsProtocol { verify_incoming: true, verify_outgoing: true, ..authority.settings(Some("ca")) };
     let one = agent(true, both, true);
-    let met = meet(&one, &one).await;
+    let met = handshake(&one, &one).await;
     assert_eq!(met.caller, Ok(0xC0));
     assert_eq!(one.check_server(&met.called.expect("connected")), Ok(()));
     let stranger = Authority::new("another");
     let stranger =
         agent(true, TlsProtocol { ca_file: Some(authority.path("ca.pem")), ..stranger.settings(Some("ca")) }, false);
-    let met = meet(&one, &stranger).await;
+    let met = handshake(&one, &stranger).await;
     met.caller.expect_err("whoever calls itself an authority");
     met.called.expect_err("is none because of that");
 }

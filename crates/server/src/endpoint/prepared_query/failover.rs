@@ -15,12 +15,12 @@ pub struct FailOver {
     /// Token of the query, which replaces the caller's token, if it has one.
     pub token: Option<Token>,
     /// Targets in order.
-    pub places: Vec<Place>,
+    pub places: Vec<FailoverDestination>,
 }
 
 /// Failover target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum FailoverDestination {
     /// Another datacenter.
     Datacenter(String),
     /// Services imported from a cluster peer; an empty name selects local services.
@@ -35,7 +35,7 @@ pub fn fail_over(view: &View, executed: &ExecuteQuery, nearest: &[String]) -> Op
     let places = match service.sameness_group.as_str() {
         "" => places(&service.failover, nearest),
         // The query was already executed for the first member.
-        group => sameness::members(view, group).into_iter().skip(1).map(Place::Peer).collect(),
+        group => sameness::members(view, group).into_iter().skip(1).map(FailoverDestination::Peer).collect(),
     };
     service.connect |= executed.connect;
     service.peer.clear();
@@ -46,18 +46,20 @@ pub fn fail_over(view: &View, executed: &ExecuteQuery, nearest: &[String]) -> Op
 
 /// Returns the targets: either the nearest datacenters followed by the other configured ones that are known, or the
 /// configured targets without unknown datacenters.
-fn places(failover: &QueryFailover, nearest: &[String]) -> Vec<Place> {
+fn places(failover: &QueryFailover, nearest: &[String]) -> Vec<FailoverDestination> {
     if let Some(targets) = &failover.targets {
         let place = |target: &QueryTarget| match (target.peer.as_str(), &target.datacenter) {
-            ("", datacenter) => nearest.contains(datacenter).then(|| Place::Datacenter(datacenter.clone())),
-            (peer, _) => Some(Place::Peer(peer.to_owned())),
+            ("", datacenter) => {
+                nearest.contains(datacenter).then(|| FailoverDestination::Datacenter(datacenter.clone()))
+            }
+            (peer, _) => Some(FailoverDestination::Peer(peer.to_owned())),
         };
         return targets.iter().filter_map(place).collect();
     }
     let count = usize::try_from(failover.nearest_n).unwrap_or(0).min(nearest.len());
     let (near, others) = nearest.split_at(count);
     let named = failover.datacenters.iter().flatten().filter(|name| others.contains(name));
-    near.iter().chain(named).cloned().map(Place::Datacenter).collect()
+    near.iter().chain(named).cloned().map(FailoverDestination::Datacenter).collect()
 }
 
 #[cfg(test)]
@@ -67,10 +69,10 @@ mod tests {
     #[test]
     fn the_nearest_targets_come_first_and_unknown_ones_are_skipped() {
         let nearest = ["dc3", "dc2", "dc4"].map(str::to_owned);
-        let names = |places: Vec<Place>| {
+        let names = |places: Vec<FailoverDestination>| {
             let name = |place| match place {
-                Place::Datacenter(name) => name,
-                Place::Peer(name) => format!("{name}.peer"),
+                FailoverDestination::Datacenter(name) => name,
+                FailoverDestination::Peer(name) => format!("{name}.peer"),
             };
             places.into_iter().map(name).collect::<Vec<_>>().join(" ")
         };

@@ -17,7 +17,7 @@ use crate::limits::{QUERY_META_KEY_MAX, QUERY_META_PAIRS_MAX, QUERY_META_VALUE_M
 use crate::request::{Answer, ErrorKind, QueryChange, RequestError};
 
 pub(super) use execute::{execute, serve};
-pub use failover::{FailOver, Place, fail_over};
+pub use failover::{FailOver, FailoverDestination, fail_over};
 use template::Template;
 
 /// Replacement for the token of a query if the caller cannot read it.

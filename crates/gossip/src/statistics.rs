@@ -7,7 +7,7 @@ const TIMES_MAX: usize = 64;
 
 /// Counters and durations since the last read.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Tally {
+pub struct Statistics {
     /// Number of `alive` messages accepted, including those about this node.
     pub alive: u64,
     /// Number of `suspect` messages accepted.
@@ -20,7 +20,7 @@ pub struct Tally {
     pub moves: Vec<f64>,
 }
 
-impl Tally {
+impl Statistics {
     pub(crate) fn probed(&mut self, took: Duration) {
         if self.probes.len() < TIMES_MAX {
             self.probes.push(took);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::cluster::server_pods;
 use crate::environment::Environment;
 use crate::kubectl::text;
-use crate::life::{greeting, settled, under_load};
+use crate::lifecycle::{greeting, settled, under_load};
 
 /// Timeout argument of `kubectl wait`.
 const TIMEOUT: &str = "--timeout=120s";

@@ -19,7 +19,7 @@ const WRITING: Duration = Duration::from_millis(300);
 struct Cluster {
     fixture: Fixture,
     members: Vec<AgentMember>,
-    brake: FailureLimiter,
+    limiter: FailureLimiter,
     now: Duration,
     /// Times at which nodes became critical.
     turns: Vec<Duration>,
@@ -30,7 +30,7 @@ impl Cluster {
         let members = (0..size).map(member).collect();
         let fixture = Fixture::new();
         let mut cluster =
-            Self { fixture, members, brake: FailureLimiter::new(percent), now: Duration::ZERO, turns: Vec::new() };
+            Self { fixture, members, limiter: FailureLimiter::new(percent), now: Duration::ZERO, turns: Vec::new() };
         cluster.pass();
         assert!(cluster.criticals().is_empty());
         cluster
@@ -47,7 +47,7 @@ impl Cluster {
     fn plan(&mut self) -> Plan {
         let view = self.fixture.reader.view();
         let writes = reconcile(&view, &self.members, &NodeName::new("n0"), "dc1");
-        self.brake.plan(writes, &view, &self.members, "dc1", self.now)
+        self.limiter.plan(writes, &view, &self.members, "dc1", self.now)
     }
 
     /// Executes a reconciliation like the leader, and returns its plan without the writes.
@@ -60,7 +60,7 @@ impl Cluster {
             self.fixture.write(&write).expect("accepted");
             self.turns.push(self.now);
             self.now += WRITING;
-            self.brake.turned(self.now);
+            self.limiter.turned(self.now);
         }
         plan
     }

@@ -132,7 +132,7 @@ pub fn hibernated(environment: &Environment) -> Result<()> {
         let start = Instant::now();
         patch(environment, r#"{"spec":{"hibernate":false}}"#)?;
         settled(environment, 3)?;
-        environment.figures.ours("  of that, to wake", seconds(start.elapsed()));
+        environment.measurements.ours("  of that, to wake", seconds(start.elapsed()));
         Ok(())
     })?;
     greeting(environment)
@@ -149,7 +149,7 @@ pub fn majority_lost(environment: &Environment) -> Result<()> {
     let start = Instant::now();
     requested(environment, r#"{"id": "recover", "type": "RecoverQuorum", "confirm": "consul"}"#)?;
     settled(environment, 3)?;
-    environment.figures.ours("a lost majority: whole again after the request", seconds(start.elapsed()));
+    environment.measurements.ours("a lost majority: whole again after the request", seconds(start.elapsed()));
     greeting(environment)
 }
 

@@ -15,7 +15,7 @@ use crate::control::ControlHandle;
 pub type StatGroups = BTreeMap<String, TextMap>;
 
 /// State of the agent for its endpoints.
-pub struct AgentFacts {
+pub struct AgentContext {
     /// Services and checks registered on this agent.
     pub local: Arc<LocalAgent>,
     /// Members of the datacenter.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use model::{CaRoot, MeshCa};
 
-use super::Fate;
+use super::RecordHandling;
 use super::value::Value;
 use crate::key::key;
 use crate::tables::Draft;
@@ -31,7 +31,7 @@ pub(super) struct Authority {
 
 impl Authority {
     /// Processes a record of type 13 to 15.
-    pub(super) fn take(&mut self, kind: u8, record: &Value) -> io::Result<Fate> {
+    pub(super) fn take(&mut self, kind: u8, record: &Value) -> io::Result<RecordHandling> {
         match kind {
             13 => {
                 let root = root(record)?;
@@ -49,10 +49,10 @@ impl Authority {
                 self.ca.create_index = record.get("CreateIndex").number();
                 self.ca.modify_index = record.get("ModifyIndex").number();
                 self.is_foreign = record.get("Provider").bytes() != OWN_PROVIDER.as_bytes();
-                return Ok(if self.is_foreign { Fate::LeftOut } else { Fate::Taken });
+                return Ok(if self.is_foreign { RecordHandling::LeftOut } else { RecordHandling::Taken });
             }
         }
-        Ok(Fate::Taken)
+        Ok(RecordHandling::Taken)
     }
 
     /// Writes the Connect CA to its table if it is complete.

@@ -10,12 +10,12 @@ use anyhow::{Context, Result};
 type Row = (String, Option<String>, Option<String>);
 
 /// Measured values in the order in which they were added.
-pub struct Figures {
+pub struct Measurements {
     rows: RefCell<Vec<Row>>,
     file: Option<PathBuf>,
 }
 
-impl Figures {
+impl Measurements {
     /// Creates an empty table. If `file` is set, the table is also written to it.
     pub fn new(file: Option<PathBuf>) -> Self {
         Self { rows: RefCell::new(Vec::new()), file }

@@ -1,5 +1,5 @@
 //! Tests of metrics. A running cluster must provide all metrics of the chart's dashboard, and all those of the Consul
-//! in `CONCORD_ORACLE` after the same requests, except those listed in `tests/figures/missing.txt`.
+//! in `CONCORD_ORACLE` after the same requests, except those listed in `tests/metrics/missing.txt`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -105,7 +105,7 @@ fn kinds(agent: &Agent) -> BTreeSet<String> {
 #[test]
 fn all_metrics_of_consul_exist_or_are_listed_as_missing() {
     let Some(oracle) = Program::oracle() else { return };
-    let text = std::fs::read_to_string("figures/missing.txt").unwrap();
+    let text = std::fs::read_to_string("metrics/missing.txt").unwrap();
     let excused: Vec<(&str, &str)> = text
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'))

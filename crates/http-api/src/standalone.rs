@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use backend::Backend;
 use backend::acl_resolver::AclResolver;
-use http_api::agent::{AgentFacts, Identity, StatGroups};
+use http_api::agent::{AgentContext, Identity, StatGroups};
 use http_api::control::{ControlHandle, ControlRequest};
 use http_api::{HttpState, Limits};
 use local::events::Events;
@@ -19,14 +19,14 @@ use serf::join::Resolver;
 use serf::{Admission, Pool, PoolConfig};
 
 /// Agent without servers and client ports.
-pub struct Lone {
+pub struct StandaloneAgent {
     /// State of its HTTP API.
     pub state: Arc<HttpState>,
     /// Receiver of its control requests.
     pub orders: tokio::sync::mpsc::Receiver<ControlRequest>,
 }
 
-impl Lone {
+impl StandaloneAgent {
     /// Starts the agent, with gossip on a free port of the loopback interface.
     pub async fn start() -> Self {
         let node = Node { node: "n1".into(), meta: Some(TextMap::new()), ..Node::default() };
@@ -51,7 +51,7 @@ impl Lone {
             server: false,
             xds_port: -1,
         };
-        let facts = AgentFacts {
+        let facts = AgentContext {
             events: Events::new(lan.clone(), local.clone()),
             local,
             resolver: Resolver::new(lan.local().addr.port()),
