@@ -8,7 +8,7 @@ use super::world::{PATIENCE, World};
 /// Path of an object whose Consul cluster does not exist.
 const LOST: &str = "/apis/concord.dev/v1alpha1/namespaces/lost/consulkvs/lost";
 
-/// Checks the same definitions as `operator/tests/resource_rules.rs` with a real API server.
+/// Checks the same definitions as `operator/tests/integration/resource_rules.rs` with a real API server.
 pub fn refusals(world: &World) {
     let namespace = world.namespace("refusals");
     let cluster = json!({"name": "c"});

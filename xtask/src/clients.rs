@@ -54,7 +54,7 @@ pub fn run(log: &Log) -> Result<()> {
     fetch_java(log, &folder).context("fetching the Java client")?;
     log.run(&mut tools::build_agent())?;
     let mut command = tools::test_programs(&["clients"]);
-    command.env("CONCORD_CLIENTS", &folder).args(["--features", "tests/clients"]);
+    command.env("CONCORD_CLIENTS", &folder);
     log.run(command.args(["--", "--nocapture", "--test-threads", "2"]))
 }
 

@@ -22,6 +22,7 @@ mod shell;
 mod simulate;
 mod soak;
 mod stage;
+mod stage_times;
 mod standalone;
 mod supply;
 mod test;

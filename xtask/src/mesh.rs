@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::Mutex;
 
 use anyhow::{Context as _, Result};
 
@@ -21,7 +22,7 @@ pub fn run(log: &Log) -> Result<()> {
     let envoy = envoy(log).context("fetching Envoy")?;
     log.run(&mut tools::build_agent())?;
     let mut command = tools::test_programs(&["mesh"]);
-    command.env("CONCORD_ENVOY", envoy).args(["--features", "tests/mesh"]);
+    command.env("CONCORD_ENVOY", envoy);
     log.run(command.args(["--", "--show-output", "--test-threads", "4"]))
 }
 
@@ -30,6 +31,9 @@ pub fn run(log: &Log) -> Result<()> {
 /// # Errors
 /// When it cannot be fetched.
 pub fn envoy(log: &Log) -> Result<PathBuf> {
+    // Two stages that run at the same time need it.
+    static DOWNLOAD: Mutex<()> = Mutex::new(());
+    let _only_one = DOWNLOAD.lock();
     let target = tools::cache()?.join("bin").join(format!("envoy-{VERSION}"));
     if target.exists() {
         return Ok(target);

@@ -18,5 +18,5 @@ pub fn run(log: &Log) -> Result<()> {
     let mut command = tools::test_programs(&["operator"]);
     command.env("CONCORD_OPERATOR", tools::target_dir().join("debug/consul-operator"));
     command.env("CONCORD_ETCD", etcd).env("CONCORD_KUBE_APISERVER", api_server).env("CONCORD_S3", store);
-    log.run(command.args(["--features", "tests/operator"]))
+    log.run(&mut command)
 }

@@ -4,6 +4,14 @@ use std::sync::Mutex;
 
 use anyhow::Result;
 
+/// Runs two functions at the same time, and returns both results.
+pub fn join<A: Send, B>(first: impl FnOnce() -> A + Send, second: impl FnOnce() -> B) -> (A, B) {
+    std::thread::scope(|scope| {
+        let (first, second) = (scope.spawn(first), second());
+        (first.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), second)
+    })
+}
+
 /// Processes all items with `jobs` threads.
 ///
 /// # Errors

@@ -30,8 +30,7 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
     if !arguments.is_empty() {
         bail!("usage: cargo xtask programs");
     }
-    let (ok, _) = stage::run("programs", run)?;
-    if ok { Ok(()) } else { bail!("the tests of some programs failed") }
+    if stage::run("programs", run)?.is_ok { Ok(()) } else { bail!("the tests of some programs failed") }
 }
 
 fn run(log: &Log) -> Result<()> {
@@ -45,7 +44,7 @@ fn run(log: &Log) -> Result<()> {
     }
     log.run(&mut tools::build_agent())?;
     let mut command = tools::test_programs(&["programs"]);
-    command.env("CONCORD_PROGRAMS", &folder).args(["--features", "tests/programs"]);
+    command.env("CONCORD_PROGRAMS", &folder);
     log.run(command.args(["--", "--nocapture", "--test-threads", "1"]))
 }
 

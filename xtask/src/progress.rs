@@ -1,7 +1,7 @@
 //! Progress output: one line per step, with its duration. Steps can run at the same time.
 
 use std::io::Write;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -23,11 +23,17 @@ pub fn long_step<T>(name: &str, minutes: u32, work: impl FnOnce() -> Result<T>) 
     step(&format!("{name}, about {minutes} min"), work)
 }
 
-fn begin(name: &str) {
+/// Ends an unfinished line. Other steps and stages print nothing until the guard is dropped.
+pub fn lock_output() -> MutexGuard<'static, Option<String>> {
     let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
-    if open.is_some() {
+    if open.take().is_some() {
         println!();
     }
+    open
+}
+
+fn begin(name: &str) {
+    let mut open = lock_output();
     print!("  {name:<70}");
     // The name must be visible while the step runs. A closed terminal does not stop the command.
     let _ = std::io::stdout().flush();

@@ -18,6 +18,14 @@ pub struct Count {
     pub failed: u64,
 }
 
+/// Result of a stage.
+pub struct Outcome {
+    pub name: &'static str,
+    pub is_ok: bool,
+    pub count: Count,
+    pub seconds: f64,
+}
+
 /// The log of a running stage.
 pub struct Log {
     path: PathBuf,
@@ -62,7 +70,7 @@ impl Log {
 }
 
 /// Runs a stage and prints its result. After a failure, it also prints the end of the log.
-pub fn run(name: &str, body: impl FnOnce(&Log) -> Result<()>) -> Result<(bool, Count)> {
+pub fn run(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<Outcome> {
     let started = Instant::now();
     let log = Log::create(name)?;
     let result = body(&log);
@@ -74,14 +82,14 @@ pub fn run(name: &str, body: impl FnOnce(&Log) -> Result<()>) -> Result<(bool, C
     } else {
         String::new()
     };
+    let _output = crate::progress::lock_output();
     let lines = text.lines().map(|line| line.strip_prefix("# ").unwrap_or(line));
     for line in lines.filter(|line| line.starts_with("measured: ") || line.starts_with("skipped: ")) {
         println!("    {line}");
     }
-    match result {
+    match &result {
         Ok(()) => {
             println!("ok    {name:<14} {seconds:7.1} s{note}");
-            Ok((true, count))
         }
         Err(error) => {
             let lines: Vec<&str> = text.lines().collect();
@@ -92,9 +100,9 @@ pub fn run(name: &str, body: impl FnOnce(&Log) -> Result<()>) -> Result<(bool, C
                 "FAIL  {name:<14} {seconds:7.1} s{note}\n      {error:#}\n      whole log: {}",
                 log.path.display()
             );
-            Ok((false, count))
         }
     }
+    Ok(Outcome { name, is_ok: result.is_ok(), count, seconds })
 }
 
 /// Adds up the summary lines of the test runners: those of Cargo, and those of Node.js in TAP format.

@@ -4,31 +4,41 @@ use std::time::Instant;
 
 use anyhow::{Result, bail};
 
-use crate::stage::{self, Count, Log};
+use crate::stage::{self, Log, Outcome};
 use crate::{clients, crds, go_client, instructions, kubernetes, mesh, operator, reference, standalone, supply, ui};
-use crate::{tidy, tools};
+use crate::{parallel, stage_times, tidy, tools};
 
 /// Name and function of a stage.
 type Stage = (&'static str, fn(&Log) -> Result<()>);
 
-const STAGES: &[Stage] = &[
+/// Stages that keep all cores busy, or compare response times with those of Consul. They run first, one after the other.
+const ALONE: &[Stage] = &[
     ("format", format),
     ("clippy", clippy),
     ("tidy", |_| tidy::run()),
+    ("build", build),
     ("generated", generated),
     ("supply-chain", supply::stage),
     ("unit", unit),
     ("instructions", instructions::stage),
     ("conformance", conformance),
+];
+
+/// Stages that use the loopback interface of this machine, and wait most of the time.
+const ON_LOOPBACK: &[Stage] = &[
     ("cluster", cluster),
     ("go-client", go_client::run),
     ("mesh", mesh::run),
     ("clients", clients::run),
     ("tools", standalone::run),
     ("ui", ui::stage),
-    ("operator", operator::run),
-    ("kubernetes", kubernetes::stage::run),
 ];
+
+/// Stages in their own network namespaces. They run beside those of [`ON_LOOPBACK`].
+const IN_NAMESPACES: &[Stage] = &[("kubernetes", kubernetes::stage::run), ("operator", operator::run)];
+
+/// Test programs of the `tests` crate that the stages run.
+const TEST_PROGRAMS: &[&str] = &["clients", "cluster", "conformance", "kubernetes", "mesh", "operator", "resolvers"];
 
 /// Number of concurrent tests that start processes. It exceeds the number of cores, because these tests mostly wait.
 const PROCESS_TESTS_AT_ONCE: &str = "4";
@@ -48,25 +58,29 @@ const PROGRAMS: &[(&str, &str)] = &[
 
 /// Runs the named stages, or all.
 pub fn run(names: &[String]) -> Result<()> {
-    if let Some(unknown) = names.iter().find(|name| !STAGES.iter().any(|(stage, _)| stage == name)) {
-        let known: Vec<&str> = STAGES.iter().map(|(name, _)| *name).collect();
+    let known: Vec<&str> = [ALONE, ON_LOOPBACK, IN_NAMESPACES].concat().iter().map(|(name, _)| *name).collect();
+    if let Some(unknown) = names.iter().find(|name| !known.contains(&name.as_str())) {
         bail!("unknown stage {unknown:?}; the stages are {}", known.join(", "));
     }
     let started = Instant::now();
     tools::install_packages(PROGRAMS)?;
-    let (mut total, mut failed) = (Count::default(), Vec::new());
-    for (name, body) in STAGES.iter().filter(|(name, _)| names.is_empty() || names.iter().any(|wanted| wanted == name))
-    {
-        let (ok, count) = stage::run(name, body)?;
-        total.passed += count.passed;
-        total.failed += count.failed;
-        if !ok {
-            failed.push(*name);
-        }
+    let mut outcomes = run_stages(ALONE, names)?;
+    let (first, second) = parallel::join(|| run_stages(ON_LOOPBACK, names), || run_stages(IN_NAMESPACES, names));
+    outcomes.extend(first?.into_iter().chain(second?));
+    let failed: Vec<&str> = outcomes.iter().filter(|outcome| !outcome.is_ok).map(|outcome| outcome.name).collect();
+    if names.is_empty() && failed.is_empty() {
+        stage_times::compare_and_store(&outcomes)?;
     }
+    let total = |count: fn(&Outcome) -> u64| outcomes.iter().map(count).sum::<u64>();
     println!("{:.0} s in all", started.elapsed().as_secs_f64());
-    println!("{} passed, {} failed", total.passed, total.failed);
+    println!("{} passed, {} failed", total(|outcome| outcome.count.passed), total(|outcome| outcome.count.failed));
     if failed.is_empty() { Ok(()) } else { bail!("failed: {}", failed.join(", ")) }
+}
+
+/// Runs the named stages of a list in order, or all.
+fn run_stages(stages: &[Stage], names: &[String]) -> Result<Vec<Outcome>> {
+    let selected = stages.iter().filter(|(name, _)| names.is_empty() || names.iter().any(|wanted| wanted == name));
+    selected.map(|(name, body)| stage::run(name, body)).collect()
 }
 
 fn format(log: &Log) -> Result<()> {
@@ -74,19 +88,26 @@ fn format(log: &Log) -> Result<()> {
 }
 
 fn clippy(log: &Log) -> Result<()> {
-    log.run(tools::cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))
+    // `--all-targets` omits the test programs that only run on request.
+    ["--all-targets", "--test=*"].into_iter().try_for_each(|targets| {
+        log.run(tools::cargo().args(["clippy", "--workspace", tools::TEST_FEATURES, targets, "--", "-D", "warnings"]))
+    })
 }
 
-fn generated(log: &Log) -> Result<()> {
+/// Builds everything once, so that the times of the other stages are those of their tests.
+fn build(log: &Log) -> Result<()> {
+    log.run(tools::build_agent().args([tools::TEST_FEATURES, "--bin=consul-operator", "--bin=paths", "--tests"]))?;
+    log.run(tools::test_programs(TEST_PROGRAMS).arg("--no-run"))
+}
+
+fn generated(_: &Log) -> Result<()> {
     crds::compare()?;
-    reference::compare()?;
-    log.run(tools::cargo().args(["test", "--workspace", "--test", "reference"]))
+    reference::compare()
 }
 
 fn unit(log: &Log) -> Result<()> {
     // Documentation tests are excluded: there are none, and looking for them would compile every crate again.
-    let targets = ["--lib", "--bins", "--tests"];
-    log.run(tools::cargo().args(["test", "--workspace", "--exclude", "tests", "--no-fail-fast"]).args(targets))
+    log.run(tools::test_programs(&[]).arg("--tests"))
 }
 
 fn conformance(log: &Log) -> Result<()> {

@@ -2,8 +2,12 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Mutex;
 
 use anyhow::{Context as _, Result, bail};
+
+/// Features of all builds of the tests. With different ones, Cargo would build the `tests` crate again.
+pub const TEST_FEATURES: &str = "--features=tests/clients,tests/kubernetes,tests/mesh,tests/operator,tests/programs";
 
 /// Returns the root directory of the source tree.
 pub fn root() -> PathBuf {
@@ -54,7 +58,7 @@ pub fn build_agent() -> Command {
 pub fn test_programs(names: &[&str]) -> Command {
     let mut command = cargo();
     command.env("CONCORD_BIN", target_dir().join("debug/consul"));
-    command.args(["test", "--workspace", "--no-fail-fast"]);
+    command.args(["test", "--workspace", "--no-fail-fast", TEST_FEATURES]);
     for name in names {
         command.args(["--test", name]);
     }
@@ -105,6 +109,9 @@ pub fn has_program(name: &str) -> bool {
 /// # Errors
 /// Fails when the system is not Debian or when apt fails, usually because it requires root.
 pub fn install_packages(wanted: &[(&str, &str)]) -> Result<()> {
+    // Stages run at the same time, but apt does not.
+    static APT: Mutex<()> = Mutex::new(());
+    let _only_one = APT.lock();
     let missing: Vec<&str> =
         wanted.iter().filter(|(program, _)| !has_program(program)).map(|(_, package)| *package).collect();
     if missing.is_empty() {

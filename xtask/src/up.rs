@@ -10,7 +10,7 @@ use crate::image;
 use crate::kubernetes::{self, Cluster, images, wait_until};
 use crate::progress::{seconds, step};
 use crate::shell::{command, run, run_with_input};
-use crate::tools;
+use crate::{parallel, tools};
 
 /// Timeout for cluster DNS to serve the new domain: its configuration is mounted and reloaded with delays.
 const DNS_MAX: Duration = Duration::from_secs(180);
@@ -84,11 +84,7 @@ fn given(arguments: &[String]) -> Result<Option<Target>> {
 fn start_own(is_release: bool) -> Result<Target> {
     kubernetes::install_packages()?;
     let build = || if is_release { image::build().map(|()| image::archive()) } else { image::build_quickly() };
-    let (cluster, archive) = std::thread::scope(|scope| {
-        let archive = scope.spawn(build);
-        let cluster = Cluster::up();
-        (cluster, archive.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    });
+    let (archive, cluster) = parallel::join(build, Cluster::up);
     let (cluster, archive) = (cluster?, archive?);
     // A name that depends on the contents makes Kubernetes replace the pods after a change.
     let image = image::name_of_contents(&archive)?;

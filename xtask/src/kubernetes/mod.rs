@@ -27,7 +27,7 @@ use anyhow::{Context, Result, bail};
 use self::layout::{Layout, NODES, Node, Purpose};
 use crate::progress::step;
 use crate::shell::{command, run, spawn_detached};
-use crate::tools;
+use crate::{parallel, tools};
 
 pub use self::network::enter;
 pub use self::stop::stop;
@@ -184,24 +184,13 @@ fn is_root() -> bool {
 
 /// Starts the control plane and containerd on all nodes in parallel.
 fn control_plane_and_containerd(cluster: &Cluster) -> Result<()> {
-    std::thread::scope(|scope| {
-        let control_plane = scope.spawn(|| control_plane::start(cluster));
-        let nodes = for_each_node(cluster, |node| nodes::start_containerd(cluster, node));
-        joined(control_plane.join())?;
-        nodes
-    })
+    let containerd = || for_each_node(cluster, |node| nodes::start_containerd(cluster, node));
+    let (control_plane, nodes) = parallel::join(|| control_plane::start(cluster), containerd);
+    control_plane.and(nodes)
 }
 
 fn for_each_node(cluster: &Cluster, work: impl Fn(&Node) -> Result<()> + Sync) -> Result<()> {
-    let nodes = cluster.layout.nodes();
-    std::thread::scope(|scope| {
-        let threads: Vec<_> = nodes.iter().map(|node| scope.spawn(|| work(node))).collect();
-        threads.into_iter().try_for_each(|thread| joined(thread.join()))
-    })
-}
-
-fn joined(result: std::thread::Result<Result<()>>) -> Result<()> {
-    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    parallel::for_each(NODES, cluster.layout.nodes().iter(), work)
 }
 
 /// Repeats a check until it returns true. Errors count as false; the last one is reported after the timeout.

@@ -51,7 +51,7 @@ pub fn compare(arguments: &[String]) -> Result<()> {
         [only] if only == "mesh" => true,
         _ => bail!("usage: cargo xtask compare [mesh]"),
     };
-    let (is_ok, _) = stage::run("compare", |log| {
+    let outcome = stage::run("compare", |log| {
         if is_mesh {
             let image = image::build_for_measurements(log)?;
             return on_new_cluster(|cluster| test(cluster, log, &image, MESH));
@@ -61,7 +61,7 @@ pub fn compare(arguments: &[String]) -> Result<()> {
             test(cluster, log, &image::build_for_tests(log)?, COMPARED)
         })
     })?;
-    if is_ok { Ok(()) } else { bail!("the comparison failed") }
+    if outcome.is_ok { Ok(()) } else { bail!("the comparison failed") }
 }
 
 /// Runs a function on a new cluster, which is removed afterwards. The cluster of `cargo xtask up` is not affected.
@@ -89,7 +89,6 @@ fn test(cluster: &Cluster, log: &Log, image: &Path, cases: &[&str]) -> Result<()
     cluster.load_image(image)?;
     cluster.load_image(&envoy_image(log)?)?;
     let mut cargo: Command = tools::test_programs(&["kubernetes"]);
-    cargo.args(["--features", "tests/kubernetes"]);
     cargo.env("CONCORD_KUBECTL", cluster.layout.kubectl());
     cargo.env("CONCORD_HELM", cluster.layout.helm());
     cargo.env("CONCORD_KUBECONFIG", cluster.layout.kubeconfig());

@@ -1,8 +1,6 @@
 //! Tests of queries, their indexes and their JSON, as recorded from Consul 1.8.7.
 
-mod common;
-
-use common::{Fixture, get, health, keys, kv, list};
+use crate::common::{Fixture, get, health, keys, kv, list};
 use model::{Blob, KvVerb, TextMap};
 use serde_json::{Value, json};
 use server::request::{ErrorKind, Form, Query, ReadOptions, Write};

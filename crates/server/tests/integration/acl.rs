@@ -1,7 +1,5 @@
 //! Tests of permissions: tokens and policies, and their effect on queries and writes.
 
-mod common;
-
 use std::time::Duration;
 
 use acl::{Default as Policy, Level, Resource};
@@ -13,7 +11,7 @@ use server::blocking::{Requester, read};
 use server::request::{Body, ExecuteQuery, Form, Query, ReadOptions, RequestError};
 use state::Command;
 
-use common::{Fixture, at_once, block_on, get, health, list};
+use crate::common::{Fixture, at_once, block_on, get, health, list};
 
 const ROOT: &str = "11111111-0000-4000-8000-000000000001";
 const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);

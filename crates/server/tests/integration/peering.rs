@@ -1,9 +1,7 @@
 //! Tests of services that one cluster exports and another one imports.
 
-mod common;
-
+use crate::common::{Fixture, health};
 use acl::Default as Policy;
-use common::{Fixture, health};
 use model::{Peering, PeeringState, ServiceName, TextMap};
 use serde_json::json;
 use server::acl::Caller;

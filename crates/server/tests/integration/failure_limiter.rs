@@ -1,10 +1,8 @@
 //! Tests of the limit on mass failures, with members that fail and recover at any time.
 
-mod common;
-
 use std::time::Duration;
 
-use common::Fixture;
+use crate::common::Fixture;
 use model::{AgentMember, MemberStatus, NodeName, SERF_CHECK_ID};
 use proptest::prelude::*;
 use server::leader::failure_limiter::{FailureLimiter, Plan};

@@ -1,8 +1,6 @@
 //! Property tests of the replication: after any changes at the source and any interruptions, the replica becomes equal
 //! to the source, and then nothing more is written.
 
-mod common;
-
 use model::{AclPolicy, AclRole, AclToken, ConfigEntry, EntryKind, Intention, Key, KvChange, KvVerb, Timestamp, Token};
 use proptest::prelude::*;
 use serde_json::json;
@@ -12,7 +10,7 @@ use server::replication::{Changes, Progress, ReplicatedKind, SourceChanges, prog
 use server::request::{Answer, Query};
 use state::{AclCommand, Command, DeleteConfigEntry, DeleteIntention, Outcome, PutConfigEntry};
 
-use common::Fixture;
+use crate::common::Fixture;
 
 const SOURCE: &str = "dc1";
 /// A small set of names and keys, so that they collide.

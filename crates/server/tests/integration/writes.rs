@@ -1,10 +1,8 @@
 //! Tests of rejected writes, with the error messages of Consul 1.8.7.
 
-mod common;
-
 use std::sync::Arc;
 
-use common::Fixture;
+use crate::common::Fixture;
 use model::{Deregistration, TextMap};
 use serde_json::{Value, json};
 use server::request::{Answer, Query, Write};
@@ -95,7 +93,7 @@ fn a_node_with_an_id_can_be_renamed_and_loses_its_services() {
     fixture.register(registration).expect("accepted");
     fixture.register(json!({"Node": "y2", "ID": A, "Address": "1"})).expect("accepted");
     assert_eq!(names(&fixture), [("y2".to_owned(), A.to_owned(), 1)]);
-    assert_eq!(fixture.rows(&common::health("web", false)), Answer::Health(Arc::default()));
+    assert_eq!(fixture.rows(&crate::common::health("web", false)), Answer::Health(Arc::default()));
     fixture.register(json!({"Node": "y2", "Address": "1"})).expect("accepted");
     assert_eq!(names(&fixture), [("y2".to_owned(), String::new(), 1)]);
 }
@@ -105,7 +103,7 @@ fn a_service_can_change_its_name() {
     let mut fixture = Fixture::new();
     fixture.register(json!({"Node": "x", "Address": "1", "Service": {"ID": "s", "Service": "web"}})).expect("accepted");
     fixture.register(json!({"Node": "x", "Address": "1", "Service": {"ID": "s", "Service": "api"}})).expect("accepted");
-    assert_eq!(fixture.json(common::health("web", false)), (2, true, "[]".to_owned()));
-    assert_eq!(fixture.index_of(common::health("api", false)), 2);
-    assert!(fixture.json(common::health("api", false)).2.contains(r#""CreateIndex":1,"ModifyIndex":2"#));
+    assert_eq!(fixture.json(crate::common::health("web", false)), (2, true, "[]".to_owned()));
+    assert_eq!(fixture.index_of(crate::common::health("api", false)), 2);
+    assert!(fixture.json(crate::common::health("api", false)).2.contains(r#""CreateIndex":1,"ModifyIndex":2"#));
 }

@@ -1,9 +1,7 @@
 //! Property tests: after any sequence of writes, cached results equal a new evaluation, and changed results have a
 //! higher index.
 
-mod common;
-
-use common::{Fixture, get, health, keys, kv, list};
+use crate::common::{Fixture, get, health, keys, kv, list};
 use model::{Blob, Deregistration, KvVerb, Registration, TextMap};
 use proptest::prelude::*;
 use serde_json::json;

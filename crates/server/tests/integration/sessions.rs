@@ -1,11 +1,9 @@
 //! Tests of the leader's timers: lock-delays are never shorter than requested, and sessions expire shortly after their
 //! TTL.
 
-mod common;
-
 use std::time::Duration;
 
-use common::Fixture;
+use crate::common::Fixture;
 use model::{Key, Session, SessionId};
 use serde_json::json;
 use server::leader::session_timers::SessionTimers;

@@ -1,9 +1,7 @@
 //! Tests with random routers, splitters and resolvers. Accepted entries can always be compiled, and invalid entries in
 //! the state never crash the compiler.
 
-mod common;
-
-use common::Fixture;
+use crate::common::Fixture;
 use model::{ConfigEntry, EntryKind, Json};
 use proptest::prelude::*;
 use serde_json::json;

@@ -17,10 +17,10 @@ use std::time::Duration;
 fn captures(transport: &str) -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     for text in [
-        include_str!("golden/serf.hex"),
-        include_str!("golden/serf-plain.hex"),
-        include_str!("golden/serf-encrypted.hex"),
-        include_str!("golden/consul-1.8.7.hex"),
+        include_str!("../golden/serf.hex"),
+        include_str!("../golden/serf-plain.hex"),
+        include_str!("../golden/serf-encrypted.hex"),
+        include_str!("../golden/consul-1.8.7.hex"),
     ] {
         for line in text.lines().filter(|line| line.starts_with(transport)) {
             let hex = line.rsplit(' ').next().unwrap().as_bytes();

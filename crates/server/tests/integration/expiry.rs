@@ -1,10 +1,8 @@
 //! Tests of keys with a TTL: validation, deletion by the leader, and timestamps in results.
 
-mod common;
-
 use std::time::Duration;
 
-use common::{Fixture, get, kv};
+use crate::common::{Fixture, get, kv};
 use model::{Blob, Key, KvChange, KvVerb, TxnOp};
 use server::leader::expiry::{Step, step};
 use server::limits::EXPIRY_WAIT_MAX;

@@ -1,7 +1,5 @@
 //! Tests of blocking queries: when they return, what wakes them, and that no wake-up is lost.
 
-mod common;
-
 use std::future::Future;
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,7 +7,7 @@ use std::sync::{Arc, mpsc};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use common::{Fixture, at_once, block_on, get, health, list, waiting, who};
+use crate::common::{Fixture, at_once, block_on, get, health, list, waiting, who};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::json;
@@ -183,7 +181,7 @@ fn no_wake_up_is_lost_between_threads() {
                 0 => drop(fixture.put(&key, &step.to_string())),
                 1 => drop(fixture.put("p/last", "x")),
                 2 => {
-                    let delete = common::kv(model::KvVerb::Delete, &key, model::Blob::default(), 0);
+                    let delete = crate::common::kv(model::KvVerb::Delete, &key, model::Blob::default(), 0);
                     fixture.write(&delete).expect("accepted");
                 }
                 _ => {

@@ -1,10 +1,8 @@
 //! Tests of the leader's tasks: reconciliation of members with the catalog, and removal of tombstones.
 
-mod common;
-
 use std::time::Duration;
 
-use common::Fixture;
+use crate::common::Fixture;
 use model::{AgentMember, Blob, KvVerb, MemberStatus, NodeName};
 use serde_json::json;
 use server::leader::reconcile::reconcile;
@@ -154,7 +152,7 @@ fn tombstones_are_removed_in_batches_after_fifteen_minutes() {
     let at = Duration::from_secs;
     let delete = |fixture: &mut Fixture, key: &str| {
         fixture.put(key, "x");
-        fixture.write(&common::kv(KvVerb::Delete, key, Blob::default(), 0)).expect("accepted");
+        fixture.write(&crate::common::kv(KvVerb::Delete, key, Blob::default(), 0)).expect("accepted");
         fixture.index
     };
     assert_eq!(reaper.tick(at(0), &fixture.reader.view()), None);

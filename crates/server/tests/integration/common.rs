@@ -1,7 +1,5 @@
 //! Test fixture: a store with its readers, and helpers to run futures without an async runtime.
 
-#![allow(dead_code, reason = "each test program uses a part of this")]
-
 use std::future::Future;
 use std::pin::pin;
 use std::sync::{Arc, LazyLock};

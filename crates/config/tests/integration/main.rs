@@ -1,0 +1,5 @@
+//! Tests of the configuration, through the public interface.
+
+mod corpus;
+mod random;
+mod render;

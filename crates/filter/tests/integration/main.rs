@@ -1,0 +1,4 @@
+//! Tests of filter expressions, through the public interface.
+
+mod cases;
+mod hostile;

@@ -1,0 +1,15 @@
+//! Tests of the server's logic, through the public interface.
+
+mod acl;
+mod blocking;
+mod chains;
+mod common;
+mod consistency;
+mod expiry;
+mod failure_limiter;
+mod leader;
+mod peering;
+mod reads;
+mod replication;
+mod sessions;
+mod writes;

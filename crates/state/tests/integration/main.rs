@@ -1,0 +1,9 @@
+//! Tests of the state store, through the public interface.
+
+mod commands;
+mod expiry;
+mod history;
+mod restore;
+mod sessions;
+mod snapshots;
+mod transactions;
