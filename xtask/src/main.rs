@@ -11,6 +11,7 @@ mod go;
 mod go_client;
 mod image;
 mod instructions;
+mod kind;
 mod kubernetes;
 mod mesh;
 mod operator;
@@ -40,6 +41,7 @@ Commands:
   up                Start a three-node Kubernetes, install Concord, show that it works;
                     with KUBECONFIG set, or --kubeconfig FILE, and --image REPOSITORY:TAG: in that cluster;
                     --release: with the optimized programs of `image`, which take several times as long to build;
+                    --no-kind: do not use kind, even if it is installed and Docker runs;
                     --bare: only the Kubernetes, without Concord
   down              Remove what `up` started, and what an interrupted `test` left behind
   image             Build the container image; --dist-only: only the static programs, into dist/;

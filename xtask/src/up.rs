@@ -10,14 +10,15 @@ use crate::image;
 use crate::kubernetes::{self, Cluster, images, wait_until};
 use crate::progress::{seconds, step};
 use crate::shell::{command, run, run_with_input};
-use crate::{parallel, tools};
+use crate::{kind, parallel, tools};
 
 /// Timeout for cluster DNS to serve the new domain: its configuration is mounted and reloaded with delays.
 const DNS_MAX: Duration = Duration::from_secs(180);
 
-/// Target of the installation: the test cluster on this machine, or an existing cluster of the user.
+/// Target of the installation: the test cluster on this machine, a cluster of kind, or an existing cluster of the user.
 enum Target {
     Own { cluster: Cluster, image: String },
+    Kind { kubeconfig: PathBuf, image: String },
     Given { kubeconfig: PathBuf, image: String },
 }
 
@@ -27,12 +28,12 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
         return Cluster::up().map(drop);
     }
     let start = Instant::now();
-    let (arguments, is_release) = match arguments {
-        [only] if only == "--release" => (&[][..], true),
-        all => (all, false),
-    };
-    let target = match given(arguments)? {
+    let (flags, options): (Vec<&str>, Vec<&str>) =
+        arguments.iter().map(String::as_str).partition(|argument| ["--release", "--no-kind"].contains(argument));
+    let is_release = flags.contains(&"--release");
+    let target = match given(&options)? {
         Some(target) => target,
+        None if !flags.contains(&"--no-kind") && kind::is_available() => start_kind(is_release)?,
         None => start_own(is_release)?,
     };
     step("kubectl apply -f operator.yaml: operator ready", || install(&target))?;
@@ -56,17 +57,17 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
 }
 
 /// Returns the user's cluster, if the environment or the arguments name one.
-fn given(arguments: &[String]) -> Result<Option<Target>> {
+fn given(arguments: &[&str]) -> Result<Option<Target>> {
     let mut kubeconfig = std::env::var_os("KUBECONFIG").filter(|value| !value.is_empty()).map(PathBuf::from);
     let mut image = std::env::var("CONCORD_IMAGE").ok();
-    let mut arguments = arguments.iter();
+    let mut arguments = arguments.iter().copied();
     while let Some(argument) = arguments.next() {
         let value = arguments.next().with_context(|| format!("{argument} needs a value"));
-        match argument.as_str() {
+        match argument {
             "--kubeconfig" => kubeconfig = Some(PathBuf::from(value?)),
-            "--image" => image = Some(value?.clone()),
+            "--image" => image = Some(value?.to_owned()),
             other => bail!(
-                "unknown option {other}; usage: cargo xtask up [--bare | --release | --kubeconfig FILE --image REPOSITORY:TAG]"
+                "unknown option {other}; usage: cargo xtask up [--bare | [--release] [--no-kind] | --kubeconfig FILE --image REPOSITORY:TAG]"
             ),
         }
     }
@@ -83,11 +84,8 @@ fn given(arguments: &[String]) -> Result<Option<Target>> {
 /// Starts the test cluster and builds the image at the same time.
 fn start_own(is_release: bool) -> Result<Target> {
     kubernetes::install_packages()?;
-    let build = || if is_release { image::build().map(|()| image::archive()) } else { image::build_quickly() };
-    let (archive, cluster) = parallel::join(build, Cluster::up);
-    let (cluster, archive) = (cluster?, archive?);
-    // A name that depends on the contents makes Kubernetes replace the pods after a change.
-    let image = image::name_of_contents(&archive)?;
+    let (built, cluster) = parallel::join(|| build_image(is_release), Cluster::up);
+    let (cluster, (archive, image)) = (cluster?, built?);
     step("load the image on every node", || {
         cluster.load_image(&archive)?;
         cluster.tag_image(&image::name(), &image)
@@ -95,11 +93,28 @@ fn start_own(is_release: bool) -> Result<Target> {
     Ok(Target::Own { cluster, image })
 }
 
+/// Creates a cluster with kind and builds the image at the same time.
+fn start_kind(is_release: bool) -> Result<Target> {
+    tools::install_packages(&[("buildah", "buildah")])?;
+    let (built, kubeconfig) = parallel::join(|| build_image(is_release), kind::up);
+    let (kubeconfig, (archive, image)) = (kubeconfig?, built?);
+    step("load the image on every node", || kind::load_image(&archive, &image::name(), &image))?;
+    Ok(Target::Kind { kubeconfig, image })
+}
+
+/// Builds the image. Returns its archive, and a name that depends on the contents, so that Kubernetes replaces the pods
+/// after a change.
+fn build_image(is_release: bool) -> Result<(PathBuf, String)> {
+    let archive = if is_release { image::build().map(|()| image::archive()) } else { image::build_quickly() }?;
+    let name = image::name_of_contents(&archive)?;
+    Ok((archive, name))
+}
+
 impl Target {
     fn kubectl(&self) -> Command {
         match self {
             Self::Own { cluster, .. } => cluster.kubectl(),
-            Self::Given { kubeconfig, .. } => {
+            Self::Kind { kubeconfig, .. } | Self::Given { kubeconfig, .. } => {
                 let mut kubectl = command("kubectl", [] as [&str; 0]);
                 kubectl.env("KUBECONFIG", kubeconfig);
                 kubectl
@@ -110,7 +125,7 @@ impl Target {
     /// Returns the image of the operator and its agents.
     fn image(&self) -> &str {
         match self {
-            Self::Own { image, .. } | Self::Given { image, .. } => image,
+            Self::Own { image, .. } | Self::Kind { image, .. } | Self::Given { image, .. } => image,
         }
     }
 
@@ -118,7 +133,7 @@ impl Target {
     fn shell_image(&self) -> &'static str {
         match self {
             Self::Own { .. } => images::BUSYBOX,
-            Self::Given { .. } => "busybox:stable",
+            Self::Kind { .. } | Self::Given { .. } => "busybox:stable",
         }
     }
 
@@ -129,6 +144,10 @@ impl Target {
                 println!("\nThis Kubernetes lives in network namespaces of this machine. To use it:");
                 println!("  alias kubectl={}", cluster.layout.kubectl().display());
             }
+            Self::Kind { kubeconfig, .. } => {
+                println!("\nThis Kubernetes runs in Docker. To use it:");
+                println!("  alias kubectl='kubectl --kubeconfig {}'", kubeconfig.display());
+            }
             Self::Given { kubeconfig, .. } => println!("\nInstalled with {}.", kubeconfig.display()),
         }
         println!("  kubectl get consulcluster consul -o yaml");
@@ -136,7 +155,7 @@ impl Target {
         println!("  kubectl exec consul-server-0 -- consul members");
         println!("Remove it with:");
         match self {
-            Self::Own { .. } => println!("  cargo xtask down"),
+            Self::Own { .. } | Self::Kind { .. } => println!("  cargo xtask down"),
             Self::Given { .. } => {
                 println!(
                     "  kubectl delete pod concord-hello; kubectl delete -f cluster.yaml; kubectl delete -f operator.yaml"
