@@ -19,6 +19,8 @@ use tests::{LoopbackAddress, Program, Running, eventually, http};
 
 /// Timeout for a start on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// Lines that Consul prints after its start. With `log_json`, it omits the first one.
+const CONSUL_STARTED: [&str; 2] = ["Consul agent running!", "started state syncer"];
 /// HTTP ports in the files.
 const HTTP_PORTS: &[u16] = &[8500, 18541];
 /// Token that can read the agent in the files with ACLs.
@@ -48,6 +50,7 @@ fn files(folder: &str) -> Vec<PathBuf> {
 /// A running agent.
 struct Configured {
     process: Running,
+    is_oracle: bool,
     file: PathBuf,
     address: LoopbackAddress,
     folder: tempfile::TempDir,
@@ -76,7 +79,7 @@ impl Configured {
             .stderr(log)
             .spawn()
             .unwrap();
-        Self { process: Running(child), file: own, address, folder }
+        Self { process: Running(child), is_oracle: program.is_oracle, file: own, address, folder }
     }
 
     /// Requests `/v1/agent/self` until the status is accepted. Returns the body.
@@ -85,6 +88,10 @@ impl Configured {
             let output = || fs::read_to_string(self.folder.path().join("output")).unwrap_or_default();
             if let Ok(Some(status)) = self.process.0.try_wait() {
                 panic!("the agent ended with {status}:\n{}", output());
+            }
+            // Consul serves HTTP before it has read its watches, which removes their fields from `DebugConfig`.
+            if self.is_oracle && !CONSUL_STARTED.iter().any(|line| output().contains(line)) {
+                return Err(output());
             }
             let ask = |port: &u16| {
                 http::request(self.address.port(*port), "GET", "/v1/agent/self", &[("X-Consul-Token", TOKEN)], b"")
