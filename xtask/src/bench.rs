@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::stage::Log;
-use crate::{go, mesh, tools};
+use crate::{go, image, mesh, tools};
 
 /// Debian packages of the compared programs and of the tools that draw the chart, by program.
 const PROGRAMS: &[(&str, &str)] =
@@ -44,8 +44,7 @@ pub fn run(arguments: &[String]) -> Result<()> {
     let (oracle, etcd) = (tools::oracle()?, tools::cache()?.join("bin/etcd-v3.7.3/etcd"));
     go::build(&tools::root().join("bench/tools/etcd"), "go.etcd.io/etcd/server/v3", &[go::OPTIMIZED], &etcd)?;
     println!("building optimized programs");
-    tools::run(tools::cargo().args(["build", "--profile", "dist", "--package", "agent", "--package", "bench"]))?;
-    let built = tools::target_dir().join("dist");
+    let built = image::build_static("dist", &["--package=agent", "--package=bench", "--bin=consul", "--bin=bench"])?;
     let keep = !arguments.iter().any(|argument| argument.starts_with(PARTIAL) || argument.starts_with("--out="));
     let results = tools::root().join("bench/results");
     let envoy = mesh::envoy(&Log::create("bench")?)?;

@@ -143,21 +143,23 @@ fn megabytes(bytes: u64) -> String {
 
 /// Builds both programs with static linking and copies them to `dist/`.
 fn dist() -> Result<()> {
-    let target = host()?;
     make_folders(&dist_folder())?;
     for (program, (package, profile)) in PROGRAMS.into_iter().zip(BUILDS) {
-        step(&format!("{program} (static)"), || {
-            let mut cargo = tools::cargo();
-            cargo.args(["build", "--profile", profile, "--package", package, "--bins"]);
-            // With `--target`, the flags apply to the programs but not to build scripts and macros, which cannot be
-            // static.
-            cargo.args(["--target", &target]).env("RUSTFLAGS", flags()?);
-            run(&mut cargo)
-        })?;
-        let from = tools::target_dir().join(&target).join(profile).join(program);
+        let built = step(&format!("{program} (static)"), || build_static(profile, &["--package", package, "--bins"]))?;
+        let from = built.join(program);
         std::fs::copy(&from, dist_folder().join(program)).with_context(|| format!("cannot copy {}", from.display()))?;
     }
     Ok(())
+}
+
+/// Builds the programs that the Cargo arguments select, linked like those that are shipped. Returns their directory.
+pub fn build_static(profile: &str, selection: &[&str]) -> Result<PathBuf> {
+    let target = host()?;
+    let mut cargo = tools::cargo();
+    // With `--target`, the flags apply to the programs but not to build scripts and macros, which cannot be static.
+    cargo.args(["build", "--profile", profile, "--target", &target]).env("RUSTFLAGS", flags()?);
+    run(cargo.args(selection))?;
+    Ok(tools::target_dir().join(target).join(profile))
 }
 
 /// Returns the compiler flags for static linking. They remove local paths, so that builds are reproducible.
