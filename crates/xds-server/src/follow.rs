@@ -15,7 +15,7 @@ use server::request::{
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
-use xds::limits::{QUERY_INTERVAL, RETRY_FIRST, RETRY_MAX};
+use xds::limits::{QUERY_INTERVAL, RETRY_FIRST, RETRY_MAX, WAKE_BATCH};
 use xds::{ChainKey, InputKey};
 
 use crate::Shared;
@@ -28,12 +28,16 @@ pub(crate) type Change = (InputKey, Option<Bytes>);
 
 /// Inputs that streams follow. Streams with the same service and token share them.
 #[derive(Default)]
-pub struct FollowedInputs(Mutex<HashMap<Source, Weak<Input>>>);
+pub struct FollowedInputs {
+    by_source: Mutex<HashMap<Source, Weak<Input>>>,
+    /// Held while a batch of streams handles a change.
+    waking: tokio::sync::Mutex<()>,
+}
 
 impl FollowedInputs {
     /// Returns an input. Starts its query if no other stream follows it.
     fn get(&self, shared: &Arc<Shared>, source: &Source) -> Arc<Input> {
-        let mut inputs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inputs = self.by_source.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(input) = inputs.get(source).and_then(Weak::upgrade) {
             return input;
         }
@@ -43,6 +47,16 @@ impl FollowedInputs {
         inputs.retain(|_, input| input.strong_count() > 0);
         inputs.insert(source.clone(), Arc::downgrade(&input));
         input
+    }
+
+    /// Wakes streams in small batches. If a change woke thousands at once, the tasks of Raft and gossip would wait behind
+    /// all of them, and the server would lose its leadership.
+    async fn wake(&self, streams: &[Arc<Notify>]) {
+        for batch in streams.chunks(WAKE_BATCH) {
+            let _one_batch_at_a_time = self.waking.lock().await;
+            batch.iter().for_each(|stream| stream.notify_one());
+            tokio::task::yield_now().await;
+        }
     }
 }
 
@@ -84,14 +98,14 @@ impl InputState {
         self.streams.push(Arc::downgrade(stream));
     }
 
-    /// Stores a document, or `None` if it cannot be read, and notifies the streams if that changes anything.
-    fn set(&mut self, document: Option<Bytes>) {
+    /// Stores a document, or `None` if it cannot be read. Returns the streams to wake.
+    fn set(&mut self, document: Option<Bytes>) -> Vec<Arc<Notify>> {
         if self.version > 0 && (document.is_none() || document == self.document) {
-            return;
+            return Vec::new();
         }
         self.document = document;
         self.version += 1;
-        self.streams.retain(|stream| stream.upgrade().map(|stream| stream.notify_one()).is_some());
+        self.streams.iter().filter_map(Weak::upgrade).collect()
     }
 }
 
@@ -160,14 +174,14 @@ impl InputQuery {
             match self.read(index).await {
                 Ok((document, next)) => {
                     (index, failures) = (next, 0);
-                    self.set(Some(document));
+                    self.set(Some(document)).await;
                 }
                 Err(error) => {
                     if failures == 0 {
                         let Source { service, key, .. } = &self.source;
                         tracing::warn!(target: "agent::xds", %service, input = ?key, %error, "cannot read a part of a proxy's configuration, will retry");
                     }
-                    self.set(None);
+                    self.set(None).await;
                     let pause = retry::pause(failures, RETRY_FIRST, RETRY_MAX);
                     failures += 1;
                     sleep(pause.mul_f64(rand::random_range(0.75..1.0))).await;
@@ -176,8 +190,9 @@ impl InputQuery {
         }
     }
 
-    fn set(&self, document: Option<Bytes>) {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).set(document);
+    async fn set(&self, document: Option<Bytes>) {
+        let streams = self.state.lock().unwrap_or_else(PoisonError::into_inner).set(document);
+        self.shared.inputs.wake(&streams).await;
     }
 
     /// Returns the document once its index is above `index`, or after a while, and its index.
@@ -285,4 +300,41 @@ fn chain_query(chain: &ChainKey) -> MeshQuery {
         mesh_gateway: chain.mesh_gateway.clone(),
     };
     MeshQuery::Chain { service: chain.service.as_str().into(), datacenter: chain.datacenter.clone(), overrides }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn other_tasks_run_while_a_change_reaches_many_streams() {
+        const INPUTS: usize = 20;
+        const STREAMS: usize = 500;
+        let (inputs, woken) = (Arc::new(FollowedInputs::default()), Arc::new(AtomicUsize::new(0)));
+        for _ in 0..INPUTS {
+            let streams: Vec<Arc<Notify>> = (0..STREAMS).map(|_| Arc::default()).collect();
+            for stream in &streams {
+                let (stream, woken) = (Arc::clone(stream), Arc::clone(&woken));
+                tokio::spawn(async move {
+                    stream.notified().await;
+                    woken.fetch_add(1, Ordering::Relaxed);
+                });
+            }
+            let inputs = Arc::clone(&inputs);
+            tokio::spawn(async move { inputs.wake(&streams).await });
+        }
+        let heartbeat = tokio::spawn(async move {
+            let (mut seen, mut largest_step) = (0, 0);
+            while seen < INPUTS * STREAMS {
+                tokio::task::yield_now().await;
+                let now = woken.load(Ordering::Relaxed);
+                (seen, largest_step) = (now, largest_step.max(now - seen));
+            }
+            largest_step
+        });
+        let largest_step = heartbeat.await.unwrap();
+        assert!(largest_step <= 2 * WAKE_BATCH, "the task waited for {largest_step} streams");
+    }
 }

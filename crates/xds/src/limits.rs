@@ -5,6 +5,9 @@ use std::time::Duration;
 /// Streams of one agent; others are refused with `RESOURCE_EXHAUSTED`.
 pub const STREAMS_MAX: usize = 20_000;
 
+/// Streams that a change wakes at once. Other tasks of the agent run between the batches.
+pub const WAKE_BATCH: usize = 32;
+
 /// Largest request, bytes. The first one of Envoy has 61 KB, because it lists all extensions.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
 
