@@ -4,10 +4,10 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::Client;
 use kube::api::{Api, DeleteParams};
 use model::Token;
+use operator_api::names::Names;
 use thiserror::Error;
 
 use crate::cluster::fetch::Observed;
-use crate::cluster::names::Names;
 use crate::cluster::plan::Action;
 use crate::connect::{ConnectError, client_of, connect};
 use crate::events::Reason;

@@ -5,9 +5,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, ListParams};
 use model::Token;
+use operator_api::names::{Names, PORT_HTTP};
 use thiserror::Error;
-
-use crate::cluster::names::{Names, PORT_HTTP};
 
 /// Key of the token in its Secret.
 pub const TOKEN_KEY: &str = "token";

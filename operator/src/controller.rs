@@ -16,12 +16,12 @@ use kube::runtime::reflector::ObjectRef;
 use kube::runtime::{Controller, watcher};
 use kube::{Client, Resource, ResourceExt};
 use operator_api::ConsulCluster;
+use operator_api::names::{MANAGER, Names};
 use thiserror::Error;
 
 use crate::applied::Applied;
 use crate::cluster::build::Defaults;
 use crate::cluster::fetch::{KnownIds, Observed};
-use crate::cluster::names::{MANAGER, Names};
 use crate::diagnosis::explain_cluster;
 use crate::dns;
 use crate::events::{Reason, publish};

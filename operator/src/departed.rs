@@ -7,8 +7,7 @@ use client::{Client, QueryOptions};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
 use model::MemberStatus;
-
-use crate::cluster::names::{CLUSTER_META, Names};
+use operator_api::names::{CLUSTER_META, Names};
 
 /// Returns the failed client agents that have no pod.
 ///

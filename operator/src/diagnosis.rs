@@ -4,9 +4,9 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Event, Pod};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt};
+use operator_api::names::Names;
 
 use crate::cluster::fetch::Observed;
-use crate::cluster::names::Names;
 
 /// Time in seconds after which a pod that is not scheduled or still starting counts as a problem.
 const BEGINNING_SECONDS: i64 = 10;

@@ -12,7 +12,6 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::runtime::wait::{await_condition, conditions};
 use kube::{Client, ResourceExt};
 use operator::cluster::build::Defaults;
-use operator::cluster::names::{MANAGER, USER};
 use operator::controller::{self, Scope};
 use operator::lease::Election;
 use operator::metrics::Metrics;
@@ -20,6 +19,7 @@ use operator::release::release_all;
 use operator::resources::ResourceContext;
 use operator::{custom_resources, health, manifest, node_data, stop, webhook};
 use operator_api::crds;
+use operator_api::names::{MANAGER, USER};
 use serde::Serialize;
 
 /// Timeout for the API server to serve a new definition.

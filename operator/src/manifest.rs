@@ -3,9 +3,9 @@
 use kube::ResourceExt;
 use kubernetes_catalog::pods::LABEL;
 use operator_api::crds;
+use operator_api::names::{MANAGER, USER};
 use serde_json::{Value, json};
 
-use crate::cluster::names::{MANAGER, USER};
 use crate::{custom_resources, lease, webhook};
 
 /// Namespace of the operator in `operator.yaml`.

@@ -18,12 +18,12 @@ use kubernetes_catalog::node_access::{NodeServices, add_services};
 use kubernetes_catalog::pods::{LABEL, MESH, NODE, instances};
 use model::mesh_pod;
 use operator_api::ConsulCluster;
+use operator_api::names::Names;
 use sidecar_injector::tokens::{self, AclServers};
 use thiserror::Error;
 use tokio::sync::mpsc;
 
 use crate::cluster::build::display_name;
-use crate::cluster::names::Names;
 use crate::connect::{ConnectError, connect};
 use crate::node_access::{AccessError, IssuerCache, NodeAccess};
 use crate::outside_callers;

@@ -7,14 +7,15 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use kube::api::{Api, ListParams};
 use kubernetes_catalog::node_access::{
-    AclChange, AclObjects, METHOD, NodeServices, auth_method, changes, present_policies, present_rules, wanted,
+    AclChange, AclObjects, METHOD, NodeServices, ProxyAccount, auth_method, changes, present_policies, present_rules,
+    wanted,
 };
 use model::Json;
 use operator_api::ConsulCluster;
+use operator_api::names::Names;
 use thiserror::Error;
 use tokio::sync::Mutex;
 
-use crate::cluster::names::Names;
 use crate::secrets::acl;
 
 /// Interval for reading the keys of the API server.
@@ -91,7 +92,8 @@ impl NodeAccess<'_> {
     /// Fails when a server or the API server refuses a request.
     pub async fn ensure(&self, services: &NodeServices, issuers: &IssuerCache) -> Result<(), AccessError> {
         let issuer = issuers.get(self.kube).await?;
-        let account = Names::of(self.cluster).mesh_account();
+        let names = Names::of(self.cluster);
+        let account = ProxyAccount { name: names.mesh(), audience: names.mesh_audience(), namespace: names.namespace };
         let method = auth_method(&account, &issuer.name, &issuer.keys);
         match acl::read(self.consul, &["auth-method", METHOD]).await? {
             Some(old) if old["Config"] == method["Config"] => {}

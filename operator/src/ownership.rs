@@ -4,12 +4,12 @@
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
 use kube::api::{Api, Patch, PatchParams};
 use kube::{Resource, ResourceExt};
+use operator_api::names::Names;
 use operator_api::{ConsulCluster, DeletionPolicy};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::cluster::fetch::Observed;
-use crate::cluster::names::Names;
 use crate::controller::{Context, OWNERSHIP_INTERVAL};
 use crate::{finalizers, secrets};
 

@@ -5,11 +5,11 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::Client;
 use kube::api::{Api, DeleteParams, Patch, PatchParams};
+use operator_api::names::Names;
 use operator_api::resources::quantity;
 use serde_json::json;
 
 use crate::cluster::fetch::Observed;
-use crate::cluster::names::Names;
 
 /// Resizes the claims and the StatefulSet. Returns the reason why this is not possible, if any.
 ///

@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::{Client, Resource as _};
 use operator_api::ConsulCluster;
+use operator_api::names::{MANAGER, Names, PORT_GRPC, PORT_HTTP};
 use serde_json::{Value, json};
 use sidecar_injector::Settings;
 use tokio::net::TcpListener;
@@ -19,7 +20,6 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::cluster::build::{Defaults, pods};
-use crate::cluster::names::{MANAGER, Names, PORT_GRPC, PORT_HTTP};
 use crate::mesh::with_mesh;
 use crate::secrets::authority::{CertificateAuthority, Leaf, Subject};
 use crate::secrets::texts;

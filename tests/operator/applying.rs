@@ -4,10 +4,10 @@
 use operator::applied::Applied;
 use operator::cluster::apply::{Report, apply};
 use operator::cluster::build::{Defaults, Input, build};
-use operator::cluster::names::Names;
 use operator::cluster::plan::PlanState;
 use operator::secrets::Material;
 use operator_api::ConsulCluster;
+use operator_api::names::Names;
 use serde_json::{Value, json};
 
 use super::world::World;

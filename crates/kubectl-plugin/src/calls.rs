@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use kube::api::{Api, ListParams};
 use model::{Calls, Intention, MeshTraffic, WILDCARD, mesh_pod};
+use operator_api::names::Names;
 use operator_api::pod_names;
 
 use crate::cluster::Cluster;
@@ -22,10 +23,7 @@ pub(crate) async fn show(cluster: &Cluster) -> Result<String> {
     }
     let (mut traffic, mut intentions) = (MeshTraffic::default(), Intentions::new());
     let pods: Api<Pod> = Api::namespaced(cluster.kube.clone(), &cluster.namespace);
-    let query = format!(
-        "app.kubernetes.io/name=concord,app.kubernetes.io/instance={},app.kubernetes.io/component=mesh",
-        cluster.name
-    );
+    let query = Names::of(&cluster.resource).mesh_query();
     for pod in pods.list(&ListParams::default().labels(&query)).await?.items {
         let target = format!("pods/{}:{}", pod.name_any(), mesh_pod::METRICS_PORT);
         match cluster.read_from(&target, "/metrics").await {

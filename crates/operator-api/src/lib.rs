@@ -20,6 +20,7 @@ pub mod intention;
 pub mod kv;
 pub mod lifecycle;
 pub mod mesh;
+pub mod names;
 pub mod operation;
 pub mod pod_template;
 pub mod resources;

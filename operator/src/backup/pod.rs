@@ -2,10 +2,9 @@
 //! credentials.
 
 use operator_api::backup::{Bucket, Store, Volume};
+use operator_api::names::{MANAGER, USER};
 use operator_api::{ClusterRef, PodTemplate, Quantity, Resources, SecretKey};
 use serde_json::{Value, json};
-
-use crate::cluster::names::{MANAGER, USER};
 
 /// Mount path of the volume.
 const FOLDER: &str = "/backups";

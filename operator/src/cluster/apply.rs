@@ -2,10 +2,10 @@
 
 use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, GroupVersionKind, Patch, PatchParams};
 use kube::{Client, ResourceExt};
+use operator_api::names::MANAGER;
 use serde_json::Value;
 
 use super::build::Objects;
-use super::names::MANAGER;
 use crate::applied::Applied;
 use crate::refusal::{is_final, sentence};
 

@@ -9,8 +9,8 @@ use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt};
 use model::{RaftConfiguration, Token};
 use operator_api::DatacenterStatus;
+use operator_api::names::{Names, RESTARTED_BY};
 
-use super::names::{Names, RESTARTED_BY};
 use crate::consul;
 
 /// Annotation of a volume claim with the node for which its volume was created.

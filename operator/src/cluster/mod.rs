@@ -3,7 +3,6 @@
 pub mod apply;
 pub mod build;
 pub mod fetch;
-pub mod names;
 pub mod plan;
 pub mod request;
 pub mod status;

@@ -1,11 +1,11 @@
 //! Status of a cluster, derived from the observed state. Pure: the time is an argument.
 
+use operator_api::names::{Names, PORT_HTTP};
 use operator_api::status::Endpoints;
 use operator_api::{Condition, ConsulCluster, ConsulClusterStatus, CoreDnsMode, ServerStatus, TlsMode};
 
 use super::build::{Defaults, image, version};
 use super::fetch::Observed;
-use super::names::{Names, PORT_HTTP};
 use super::plan::{Plan, PlanState, is_lost, time_text};
 
 /// Results of a reconciliation, besides the observed state and the decisions.

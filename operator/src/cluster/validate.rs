@@ -2,11 +2,11 @@
 //! them.
 
 use kube::ResourceExt;
+use operator_api::names::Names;
 use operator_api::{ConsulCluster, NAME_LENGTH_MAX, SERVERS_MAX};
 use serde_json::Value;
 
 use super::build::config::{client_settings, load, server_settings};
-use super::names::Names;
 
 /// Returns the errors of a spec; each names its field. Empty if the spec is valid.
 pub fn validate(cluster: &ConsulCluster) -> Vec<String> {

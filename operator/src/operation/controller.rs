@@ -13,10 +13,10 @@ use kube::runtime::events::EventType;
 use kube::runtime::{Controller, watcher};
 use model::MemberStatus;
 use operator_api::ConsulCluster;
+use operator_api::names::Names;
 use operator_api::operation::{Action, ConsulOperation, OperationStatus, StepDone};
 
 use super::next::{Next, OperationStep, Order, Server, ServerPod, View, next};
-use crate::cluster::names::Names;
 use crate::diagnosis::explain;
 use crate::refusal::sentence;
 use crate::resources::conditions::{Verdict, condition};

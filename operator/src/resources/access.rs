@@ -6,10 +6,9 @@ use client::Client;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, ListParams};
 use model::Token;
+use operator_api::names::{Names, PORT_HTTP};
 use operator_api::{ClusterRef, ConsulCluster};
 use thiserror::Error;
-
-use crate::cluster::names::{Names, PORT_HTTP};
 
 /// Timeout of a request.
 const CALL_MAX: Duration = Duration::from_secs(10);

@@ -113,7 +113,7 @@ async fn pair<K: NamespacedResource>(
     new.metadata.name = Some(name.to_owned());
     new.metadata.owner_references = object.controller_owner_ref(&()).map(|owner| vec![owner]);
     new.metadata.labels =
-        serde_json::from_value(json!({"app.kubernetes.io/managed-by": crate::cluster::names::MANAGER})).ok();
+        serde_json::from_value(json!({"app.kubernetes.io/managed-by": operator_api::names::MANAGER})).ok();
     api.create(&PostParams::default(), &new).await?;
     Ok(Input::Pair { accessor, secret })
 }

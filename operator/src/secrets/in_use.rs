@@ -1,10 +1,10 @@
 //! Recovery of keys and tokens from the agents' settings. If their Secret is deleted or changed manually, running
 //! agents keep their key, and new agents need the same one.
 
+use operator_api::names::SECRET_FILE;
 use serde_json::Value;
 
 use super::Data;
-use crate::cluster::names::SECRET_FILE;
 
 /// Keys and tokens in the servers' settings.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -4,11 +4,11 @@
 
 use kube::Client;
 use kube::api::Api;
+use operator_api::names::Names;
 use operator_api::{ConsulCluster, ConsulClusterSpec, TlsMode};
 
 use super::authority::CertificateAuthority;
 use super::{Data, SecretError, Store, refused};
-use crate::cluster::names::Names;
 
 /// Function that returns the name of a cluster's Secret.
 type Naming = fn(&Names) -> String;

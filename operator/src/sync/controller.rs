@@ -18,13 +18,13 @@ use kubernetes_catalog::services::wanted;
 use kubernetes_catalog::{Instances, Step, deregistration, plan, present, registration};
 use model::CheckServiceNode;
 use operator_api::catalog_sync::{ConsulCatalogSync, SyncStatus};
+use operator_api::names::MANAGER;
 use serde_json::Value;
 use thiserror::Error;
 
 use super::to_kubernetes::{SERVERS, SYNC, ServiceObjects, chosen, objects};
 use super::watches::Watches;
 use crate::applied::Applied;
-use crate::cluster::names::MANAGER;
 use crate::resources::ResourceContext;
 use crate::resources::access::{self, AccessError};
 use crate::resources::conditions::{Verdict, condition};

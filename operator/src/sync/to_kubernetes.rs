@@ -5,9 +5,8 @@ use std::net::IpAddr;
 
 use model::{CheckServiceNode, Status};
 use operator_api::catalog_sync::ToKubernetes;
+use operator_api::names::MANAGER;
 use serde_json::{Value, json};
-
-use crate::cluster::names::MANAGER;
 
 /// Label of the created objects with the name of the ConsulCatalogSync.
 pub const SYNC: &str = "concord.dev/catalog-sync";

@@ -2,11 +2,11 @@
 
 use kubernetes_catalog::node_access::METHOD;
 use model::mesh_pod::METRICS_PORT;
+use operator_api::names::{PORT_HTTP, USER};
 use operator_api::{Cni, Plaintext};
 use serde_json::{Value, json};
 
 use super::{Input, pods};
-use crate::cluster::names::{PORT_HTTP, USER};
 
 /// Directory with the socket between a proxy and its helper.
 const SOCKETS: &str = "/run/concord";
@@ -148,7 +148,7 @@ fn credentials(input: &Input<'_>) -> Value {
         {"configMap": {"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
     ]);
     if input.spec().acl.enabled {
-        let audience = input.names.mesh_account().audience;
+        let audience = input.names.mesh_audience();
         let token = json!({"audience": audience, "expirationSeconds": LOGIN_SECONDS, "path": LOGIN});
         pods::push(&mut sources, json!({"serviceAccountToken": token}));
     }

@@ -9,10 +9,10 @@ pub mod services;
 pub mod workloads;
 
 use kube::{Resource, ResourceExt};
+use operator_api::names::Names;
 use operator_api::{ConsulCluster, ConsulClusterSpec, CoreDnsMode, InheritedMetadata, Monitor, TlsMode};
 use serde_json::{Value, json};
 
-use super::names::Names;
 use super::plan::PlanState;
 use crate::hash::hash;
 use crate::secrets::Material;

@@ -1,9 +1,8 @@
 //! Objects of the Prometheus operator: monitors and alerts.
 
 use operator_api::ConsulClusterSpec;
+use operator_api::names::Names;
 use serde_json::{Value, json};
-
-use crate::cluster::names::Names;
 
 /// API version of the Prometheus operator's kinds.
 pub const API_VERSION: &str = "monitoring.coreos.com/v1";

@@ -1,5 +1,6 @@
 //! Pod templates of the servers and client agents.
 
+use operator_api::names::{CONFIG_HASH, Names, PORT_DNS, PORT_HTTP, PORT_RPC, PORT_SERF_LAN, RESTARTED_BY, USER};
 use operator_api::{
     ClientAgent, ClientData, ClientNetwork, ConsulClusterSpec, DeletionPolicy, PodTemplate, Resources, Server, Spread,
     TlsMode,
@@ -8,7 +9,6 @@ use serde_json::{Map, Value, json};
 
 use super::config::{TLS_FOLDER, restart_hash};
 use super::{Defaults, Input};
-use crate::cluster::names::{CONFIG_HASH, Names, PORT_DNS, PORT_HTTP, PORT_RPC, PORT_SERF_LAN, RESTARTED_BY, USER};
 
 /// Time in seconds for which a stopping server keeps serving requests before it transfers leadership. In the meantime,
 /// the Services stop sending it new requests.

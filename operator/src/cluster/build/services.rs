@@ -1,9 +1,8 @@
 //! The Services of a cluster.
 
+use operator_api::names::{Names, PORT_DNS, PORT_GRPC, PORT_HTTP, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN};
 use operator_api::{ConsulClusterSpec, HttpMode};
 use serde_json::{Value, json};
-
-use crate::cluster::names::{Names, PORT_DNS, PORT_GRPC, PORT_HTTP, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN};
 
 /// Returns the headless Service. It includes server pods that are not ready, because servers need each other to become
 /// ready.

@@ -1,10 +1,10 @@
 //! StatefulSet of the servers, DaemonSet of the client agents, and the servers' disruption budget.
 
 use operator_api::ConsulClusterSpec;
+use operator_api::names::Names;
 use serde_json::{Value, json};
 
 use super::{Input, config, pods};
-use crate::cluster::names::Names;
 
 /// Returns the StatefulSet of the servers. All pods start at the same time, because none is ready before a majority
 /// runs. Only the operator deletes pods to replace them, because the order matters for the quorum.

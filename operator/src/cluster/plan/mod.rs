@@ -17,12 +17,12 @@ mod tests;
 
 use kube::ResourceExt;
 use model::RaftServer;
+use operator_api::names::Names;
 use operator_api::status::{Operation, RaftRecovery, RequestResult};
 use operator_api::{ConsulCluster, OnScaleDown, Replace, Strategy};
 
 use super::fetch::{Observed, ServerPod};
 use super::request::Request;
-use crate::cluster::names::Names;
 
 pub use quorum::is_lost;
 

@@ -1,11 +1,11 @@
 //! Actions without a leader. Only two are possible: replacing servers that never worked, and a recovery that a user
 //! confirmed.
 
+use operator_api::names::PORT_RPC;
 use operator_api::status::RaftRecovery;
 
 use super::{Action, PlanInputs, RequestOutcome, Step, time_seconds, update};
 use crate::cluster::fetch::{Observed, ServerPod};
-use crate::cluster::names::PORT_RPC;
 use crate::cluster::request::Act;
 
 /// Type of the operation that continues with the remaining servers.

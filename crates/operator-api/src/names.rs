@@ -1,14 +1,14 @@
 //! Names, labels and ports of everything that belongs to a cluster.
 
 use kube::ResourceExt;
-use kubernetes_catalog::node_access::ProxyAccount;
-use operator_api::{ConsulCluster, OtherCluster};
 use serde_json::{Value, json};
+
+use crate::{ConsulCluster, OtherCluster};
 
 /// File with keys and tokens in the settings of a server or client.
 pub const SECRET_FILE: &str = "secret.json";
 /// Field manager of all objects that the operator applies.
-pub use operator_api::MANAGER;
+pub use crate::MANAGER;
 /// Annotation of a pod template with the hash of the settings that require a restart.
 pub const CONFIG_HASH: &str = "concord.dev/config-hash";
 /// Annotation of the servers' pod template with the ID of the last request that restarted all servers.
@@ -16,7 +16,7 @@ pub const RESTARTED_BY: &str = "concord.dev/restarted-by";
 /// Node metadata key of a client agent with the cluster that runs it, see [`Names::mark`].
 pub const CLUSTER_META: &str = "concord-cluster";
 /// Port of an agent's HTTP API.
-pub use operator_api::PORT_HTTP;
+pub use crate::PORT_HTTP;
 /// Port of an agent's HTTPS API.
 pub const PORT_HTTPS: u16 = 8501;
 /// Port of an agent's DNS server.
@@ -112,10 +112,9 @@ impl Names {
         format!("{}-agent-acl-token", self.cluster)
     }
 
-    /// Returns the identity of the node proxies for logins.
-    pub fn mesh_account(&self) -> ProxyAccount {
-        let audience = format!("concord/{}/{}", self.namespace, self.cluster);
-        ProxyAccount { namespace: self.namespace.clone(), name: self.mesh(), audience }
+    /// Returns the audience of the tokens with which the node proxies log in.
+    pub fn mesh_audience(&self) -> String {
+        format!("concord/{}/{}", self.namespace, self.cluster)
     }
 
     /// Returns the name of the Secret with the management token, if ACLs are enabled.
