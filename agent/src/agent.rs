@@ -54,21 +54,21 @@ impl StopMode {
 /// Fails when a part cannot start or stops unexpectedly; the message names the cause and the fix.
 pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<StopMode> {
     let mut signals = Signals::listen()?;
-    let (loaded, introduced, told) = tokio::select! {
-        introduced = introduce(loaded, &read_again) => introduced?,
+    let (loaded, issued, received) = tokio::select! {
+        issued = request_auto_config(loaded, &read_again) => issued?,
         signal = signals.next() => {
             tracing::info!(target: "agent::agent", ?signal, "Caught while waiting for a certificate from the servers");
             return Ok(StopMode::Stop);
         }
     };
-    let (orders, queue) = ControlHandle::channel();
+    let (control, queue) = ControlHandle::channel();
     let (shown, mut settings) = (loaded.debug_config(), loaded.settings);
     let config = Arc::new(loaded.config);
-    let mut parts = start::start(config.clone(), shown, orders, introduced).await?;
+    let mut parts = start::start(config.clone(), shown, control, issued).await?;
     let _pid_file = config.pid_file.as_deref().map(PidFile::write).transpose()?;
     tracing::info!(target: "agent::agent", "Consul agent running!");
-    let reread = || read_again(&told);
-    let result = run_until_stopped(&mut parts, (&config, &mut settings), &reread, &mut signals, queue).await;
+    let reread = || read_again(&received);
+    let result = run_until_stopped(&mut parts, &config, &mut settings, &reread, &mut signals, queue).await;
     parts.notifier.stopping();
     let mut ending = match &result {
         Ok((ending, _)) => *ending,
@@ -112,20 +112,20 @@ impl Drop for PidFile {
 
 /// Requests a certificate from the servers if the agent has none. Received settings have a lower precedence than its
 /// own configuration.
-async fn introduce(
+async fn request_auto_config(
     loaded: Loaded,
     read_again: &ReadAgain,
 ) -> anyhow::Result<(Loaded, Option<AutoConfigResult>, Vec<Source>)> {
     let config = &loaded.config;
     let (token, tls) = (start::tokens(config).agent(), start::load_tls(config)?);
-    let introduced = Box::pin(auto_config::introduce(config, &tls, token)).await?;
-    let settings = introduced.as_ref().map(|introduced| &introduced.settings).filter(|settings| settings.is_object());
-    let Some(settings) = settings else { return Ok((loaded, introduced, Vec::new())) };
+    let issued = Box::pin(auto_config::request_auto_config(config, &tls, token)).await?;
+    let settings = issued.as_ref().map(|issued| &issued.settings).filter(|settings| settings.is_object());
+    let Some(settings) = settings else { return Ok((loaded, issued, Vec::new())) };
     let name = "what the servers said (auto_config)".to_owned();
-    let told = vec![Source { name, format: Format::Json, text: settings.to_string() }];
-    let mut again = read_again(&told).map_err(anyhow::Error::msg)?;
+    let received = vec![Source { name, format: Format::Json, text: settings.to_string() }];
+    let mut again = read_again(&received).map_err(anyhow::Error::msg)?;
     again.config.node_id.clone_from(&loaded.config.node_id);
-    Ok((again, introduced, told))
+    Ok((again, issued, received))
 }
 
 type Answer = Option<tokio::sync::oneshot::Sender<()>>;
@@ -133,7 +133,8 @@ type Answer = Option<tokio::sync::oneshot::Sender<()>>;
 /// Handles control requests and signals until the agent must stop.
 async fn run_until_stopped(
     parts: &mut RunningAgent,
-    (config, settings): (&Config, &mut Settings),
+    config: &Config,
+    settings: &mut Settings,
     read_again: ConfigLoader<'_>,
     signals: &mut Signals,
     mut queue: mpsc::Receiver<ControlRequest>,
@@ -146,7 +147,7 @@ async fn run_until_stopped(
             _ = files.tick(), if config.auto_reload_config => {
                 // Invalid files are reported at the next start or explicit reload.
                 if read_again().is_ok_and(|new| settings.changed(&new.settings).next().is_some()) {
-                    reload_and_tell(parts, settings, read_again).await;
+                    reload_and_report(parts, settings, read_again).await;
                 }
             }
             order = queue.recv() => match order {
@@ -161,7 +162,7 @@ async fn run_until_stopped(
                 tracing::info!(target: "agent::agent", ?signal, "Caught");
                 let leaves = match signal {
                     ReceivedSignal::Hangup => {
-                        reload_and_tell(parts, settings, read_again).await;
+                        reload_and_report(parts, settings, read_again).await;
                         continue;
                     }
                     ReceivedSignal::Terminate => config.leave_on_terminate,
@@ -201,7 +202,7 @@ async fn end(parts: &RunningAgent, config: &Config, ending: StopMode) {
     }
 }
 
-async fn reload_and_tell(parts: &RunningAgent, settings: &mut Settings, read_again: ConfigLoader<'_>) {
+async fn reload_and_report(parts: &RunningAgent, settings: &mut Settings, read_again: ConfigLoader<'_>) {
     if let Err(error) = reload(parts, settings, read_again).await {
         tracing::error!(target: "agent::agent", %error, "Failed to reload; keeping the previous configuration");
     }

@@ -70,15 +70,19 @@ pub(crate) fn local_settings(config: &Config, id: &NodeId, tokens: Arc<Tokens>) 
     }
 }
 
-/// Returns the data for the `/v1/agent` endpoints.
-pub(crate) fn facts(
-    (config, shown): (&Config, Json),
-    local: &Arc<LocalAgent>,
-    (lan, wan): (&Pool, Option<Pool>),
-    events: Arc<Events>,
-    raft: Option<&RaftNode>,
-    orders: ControlHandle,
-) -> Arc<AgentContext> {
+/// Parts of the agent that the `/v1/agent` endpoints use.
+pub(crate) struct Handles<'a> {
+    pub local: &'a Arc<LocalAgent>,
+    pub lan: &'a Pool,
+    pub wan: Option<Pool>,
+    pub events: Arc<Events>,
+    pub raft: Option<&'a RaftNode>,
+    pub control: ControlHandle,
+}
+
+/// Returns the context of the `/v1/agent` endpoints.
+pub(crate) fn context(config: &Config, shown: Json, handles: Handles<'_>) -> Arc<AgentContext> {
+    let Handles { local, lan, wan, events, raft, control } = handles;
     let (raft, members) = (raft.cloned(), lan.clone());
     Arc::new(AgentContext {
         local: local.clone(),
@@ -87,7 +91,7 @@ pub(crate) fn facts(
         events,
         resolver: Resolver::new(config.ports.serf_lan),
         wan_resolver: Resolver::new(config.ports.serf_wan.unwrap_or(WAN_PORT)),
-        orders,
+        control,
         identity: Identity {
             datacenter: config.datacenter.clone(),
             node_name: config.node_name.clone(),

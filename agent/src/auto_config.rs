@@ -73,7 +73,7 @@ impl AutoConfigResult {
 /// Client of `auto_encrypt` and `auto_config`.
 struct AutoConfigClient<'a> {
     config: &'a Config,
-    introduction: &'a AutoConfigSettings,
+    auto_config: &'a AutoConfigSettings,
     tls: &'a AgentTls,
     token: Token,
 }
@@ -83,26 +83,26 @@ struct AutoConfigClient<'a> {
 ///
 /// # Errors
 /// Fails when no servers are configured.
-pub async fn introduce(config: &Config, tls: &AgentTls, token: Token) -> Result<Option<AutoConfigResult>> {
-    let Some(by) = &config.introduction.by else { return Ok(None) };
+pub async fn request_auto_config(config: &Config, tls: &AgentTls, token: Token) -> Result<Option<AutoConfigResult>> {
+    let Some(by) = &config.auto_config.by else { return Ok(None) };
     let kept =
         config.data_dir.as_ref().filter(|_| matches!(by, AutoConfigMethod::Jwt { .. })).map(|dir| dir.join(FILE));
-    if let Some(introduced) = kept.as_deref().and_then(read) {
-        return Ok(Some(introduced));
+    if let Some(issued) = kept.as_deref().and_then(read) {
+        return Ok(Some(issued));
     }
-    let guest = AutoConfigClient { config, introduction: &config.introduction, tls, token };
-    let introduced = guest.request_until_answered(by).await?;
+    let guest = AutoConfigClient { config, auto_config: &config.auto_config, tls, token };
+    let issued = guest.request_until_answered(by).await?;
     if let Some(path) = kept {
-        tokens::write(&path, &introduced).with_context(|| format!("cannot write {}", path.display()))?;
+        tokens::write(&path, &issued).with_context(|| format!("cannot write {}", path.display()))?;
     }
-    Ok(Some(introduced))
+    Ok(Some(issued))
 }
 
 /// Reads the result of an earlier run if its certificate is still valid.
 fn read(path: &Path) -> Option<AutoConfigResult> {
-    let introduced: AutoConfigResult = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
-    introduced.signed().ok().filter(|signed| signed.ends > SystemTime::now())?;
-    Some(introduced)
+    let issued: AutoConfigResult = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
+    issued.signed().ok().filter(|signed| signed.ends > SystemTime::now())?;
+    Some(issued)
 }
 
 impl AutoConfigClient<'_> {
@@ -134,9 +134,9 @@ impl AutoConfigClient<'_> {
                         address.set_port(port);
                     }
                     match Box::pin(self.ask(address, by)).await {
-                        Ok(introduced) => {
+                        Ok(issued) => {
                             tracing::info!(target: "agent::introduction", %address, "a server gave a certificate");
-                            return Ok(introduced);
+                            return Ok(issued);
                         }
                         Err(error) => failures.push(format!("{address}: {error}")),
                     }
@@ -158,7 +158,7 @@ impl AutoConfigClient<'_> {
             bail!("unexpected response")
         };
         let identity = identity(self.config, &place.trust_domain);
-        let (names, addresses) = answers_to(self.introduction);
+        let (names, addresses) = answers_to(self.auto_config);
         let (key, request) = new_request(&identity, &names, &addresses)?;
         let plea = match by {
             AutoConfigMethod::Token => AutoConfigRequest::Certificate { token: self.token.clone(), request },
@@ -205,10 +205,10 @@ fn identity(config: &Config, trust_domain: &str) -> Identity {
     }
 }
 
-fn answers_to(introduction: &AutoConfigSettings) -> (Vec<String>, Vec<std::net::IpAddr>) {
-    let names = std::iter::once(LOCALHOST.to_owned()).chain(introduction.names.iter().cloned());
+fn answers_to(auto_config: &AutoConfigSettings) -> (Vec<String>, Vec<std::net::IpAddr>) {
+    let names = std::iter::once(LOCALHOST.to_owned()).chain(auto_config.names.iter().cloned());
     let own = [std::net::Ipv4Addr::LOCALHOST.into(), std::net::Ipv6Addr::LOCALHOST.into()];
-    (names.collect(), own.into_iter().chain(introduction.addresses.iter().copied()).collect())
+    (names.collect(), own.into_iter().chain(auto_config.addresses.iter().copied()).collect())
 }
 
 /// Renews the certificate before it expires and when the servers' root CA changes. If it has expired, for example
@@ -218,20 +218,20 @@ pub async fn renew_certificate(
     tls: Arc<AgentTls>,
     backend: Backend,
     tokens: Arc<Tokens>,
-    mut introduced: AutoConfigResult,
+    mut issued: AutoConfigResult,
 ) {
     let (mut index, mut pause) = (0, RETRY_FIRST);
     // The renewal time has a random part, which is computed once per certificate.
-    let mut renew_at = introduced.renew_at();
+    let mut renew_at = issued.renew_at();
     loop {
         let due = renew_at.duration_since(SystemTime::now()).unwrap_or_default();
-        match step(&config, &backend, &tokens.agent(), (&introduced, due), &mut index).await {
+        match step(&config, &backend, &tokens.agent(), &issued, due, &mut index).await {
             Ok(None) => pause = RETRY_FIRST,
             Ok(Some(renewed)) => {
                 pause = RETRY_FIRST;
-                introduced = renewed;
-                renew_at = introduced.renew_at();
-                take(&config, &tls, &introduced);
+                issued = renewed;
+                renew_at = issued.renew_at();
+                take(&config, &tls, &issued);
             }
             Err(error) => {
                 // Before the agent has joined, no server is reachable, and the renewal is not urgent.
@@ -240,28 +240,29 @@ pub async fn renew_certificate(
                 }
                 sleep(pause).await;
                 pause = (pause * 2).min(RETRY_MAX);
-                let has_ended = introduced.signed().is_ok_and(|signed| signed.ends <= SystemTime::now());
-                if has_ended && let Ok(Some(anew)) = Box::pin(introduce(&config, &tls, tokens.agent())).await {
-                    introduced = anew;
-                    renew_at = introduced.renew_at();
-                    take(&config, &tls, &introduced);
+                let has_ended = issued.signed().is_ok_and(|signed| signed.ends <= SystemTime::now());
+                if has_ended && let Ok(Some(anew)) = Box::pin(request_auto_config(&config, &tls, tokens.agent())).await
+                {
+                    issued = anew;
+                    renew_at = issued.renew_at();
+                    take(&config, &tls, &issued);
                 }
             }
         }
     }
 }
 
-fn take(config: &Config, tls: &AgentTls, introduced: &AutoConfigResult) {
-    let taken = introduced.given().and_then(|given| Ok(tls.give(given)?));
+fn take(config: &Config, tls: &AgentTls, issued: &AutoConfigResult) {
+    let taken = issued.given().and_then(|given| Ok(tls.give(given)?));
     match taken {
         Ok(()) => tracing::info!(target: "agent::introduction", "updated the certificate of this agent"),
         Err(error) => {
             tracing::error!(target: "agent::introduction", "the new certificate is invalid: {error:#}");
         }
     }
-    let is_kept = matches!(config.introduction.by, Some(AutoConfigMethod::Jwt { .. }));
+    let is_kept = matches!(config.auto_config.by, Some(AutoConfigMethod::Jwt { .. }));
     if let Some(dir) = config.data_dir.as_ref().filter(|_| is_kept)
-        && let Err(error) = tokens::write(&dir.join(FILE), introduced)
+        && let Err(error) = tokens::write(&dir.join(FILE), issued)
     {
         tracing::warn!(
             target: "agent::introduction",
@@ -276,23 +277,24 @@ async fn step(
     config: &Config,
     backend: &Backend,
     token: &Token,
-    (introduced, due): (&AutoConfigResult, Duration),
+    issued: &AutoConfigResult,
+    due: Duration,
     index: &mut u64,
 ) -> Result<Option<AutoConfigResult>, RequestError> {
-    let mut place = introduced.place.clone();
+    let mut place = issued.place.clone();
     // The first request returns immediately.
     let wait = if *index == 0 { WAIT } else { due };
     if let Ok(known) = timeout(wait, ca_client::roots(backend, token, *index)).await {
         let known = known?;
         *index = known.index;
         (place.root, place.trust_domain) = (known.roots.active, known.roots.trust_domain);
-        if place == introduced.place && !due.is_zero() {
+        if place == issued.place && !due.is_zero() {
             return Ok(None);
         }
         sleep(ROTATION_SPREAD.mul_f64(rand::random())).await;
     }
     let identity = identity(config, &place.trust_domain);
-    let (names, addresses) = answers_to(&config.introduction);
+    let (names, addresses) = answers_to(&config.auto_config);
     let signed = ca_client::sign(backend, token, &identity, (&names, &addresses)).await?;
-    Ok(Some(AutoConfigResult { place, certificate: signed.issued, settings: introduced.settings.clone() }))
+    Ok(Some(AutoConfigResult { place, certificate: signed.issued, settings: issued.settings.clone() }))
 }

@@ -144,7 +144,7 @@ fn banner(config: &Config) -> String {
 
 fn encryption(config: &Config) -> String {
     let (gossip, rpc) = (config.gossip_encryption.key.is_some(), &config.tls.internal_rpc);
-    let is_given = config.introduction.by == Some(AutoConfigMethod::Token);
+    let is_given = config.auto_config.by == Some(AutoConfigMethod::Token);
     let (outgoing, incoming) = (rpc.verify_outgoing, rpc.verify_incoming);
     format!("Gossip: {gossip}, TLS-Outgoing: {outgoing}, TLS-Incoming: {incoming}, Auto-Encrypt-TLS: {is_given}")
 }

@@ -12,3 +12,4 @@ mod serf_pools;
 mod simulation;
 pub mod start;
 pub mod systemd;
+mod tasks;

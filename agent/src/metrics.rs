@@ -15,7 +15,7 @@ use serf::Pool;
 use telemetry::traces::{self, Collector, Resource};
 use telemetry::{Gauge, Naming, PrefixFilter, Protocol, Sink};
 
-use crate::start::Tasks;
+use crate::tasks::Tasks;
 
 /// Interval for measuring the time since a leader last heard from a majority.
 const CONTACT_INTERVAL: Duration = Duration::from_secs(1);

@@ -28,7 +28,7 @@ use telemetry::Gauge;
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
-use crate::start::Tasks;
+use crate::tasks::Tasks;
 
 fn guard_of(config: &Config) -> Guard {
     Guard::new(Settings {
@@ -38,6 +38,14 @@ fn guard_of(config: &Config) -> Guard {
         is_primary: config.primary_datacenter == config.datacenter,
         datacenter: config.datacenter.clone(),
     })
+}
+
+/// Connections of a server to other servers and to peered clusters.
+pub(crate) struct ServerNetwork<'a> {
+    pub connections: &'a ConnectionPool,
+    pub directory: &'a Directory,
+    pub tls: &'a Arc<AgentTls>,
+    pub peer_sockets: Vec<std::net::TcpListener>,
 }
 
 /// A running server.
@@ -53,11 +61,11 @@ impl RunningServer {
     pub(crate) async fn start(
         config: &Config,
         id: &NodeId,
-        connections: &ConnectionPool,
-        directory: &Directory,
-        (tls, rates): (&Arc<AgentTls>, &Arc<Rates>),
-        (peer_sockets, proxies): (Vec<std::net::TcpListener>, mpsc::Sender<ProxyConnection>),
+        network: ServerNetwork<'_>,
+        rates: &Arc<Rates>,
+        proxies: mpsc::Sender<ProxyConnection>,
     ) -> Result<Self> {
+        let ServerNetwork { connections, directory, tls, peer_sockets } = network;
         let id = Uuid::parse_str(id).with_context(|| format!("the node id {id:?} is not a UUID"))?;
         let name = NodeName::new(&config.node_name);
         let address = SocketAddr::new(config.advertise_addr, config.ports.server);
@@ -121,11 +129,11 @@ impl RunningServer {
     }
 
     /// Starts the membership manager and the leader's tasks.
-    pub(crate) fn spawn_duties(&self, tasks: &Tasks, lan: &Pool, config: &Config, tokens: &Arc<Tokens>) {
+    pub(crate) fn spawn_tasks(&self, tasks: &Tasks, lan: &Pool, config: &Config, tokens: &Arc<Tokens>) {
         self.local.join_pool(lan.clone());
         let local = self.local.clone();
         tasks.spawn(async move { local.sessions().observe_lock_delays(local.raft().reader()).await });
-        let duties = LeaderContext {
+        let context = LeaderContext {
             local: self.local.clone(),
             raft: self.raft.clone(),
             lan: lan.clone(),
@@ -141,7 +149,7 @@ impl RunningServer {
             mesh: config.connect.clone(),
             tokens: tokens.clone(),
         };
-        tasks.spawn(leader::run(Arc::new(duties)));
+        tasks.spawn(leader::run(Arc::new(context)));
         let expect = if config.bootstrap || config.dev_mode { 1 } else { config.bootstrap_expect };
         let membership = server_runtime::membership::MembershipManager::new(
             self.local.clone(),

@@ -13,7 +13,7 @@ use model::NodeId;
 use rand::Rng as _;
 use serf::{Pool, PoolConfig, PoolEncryption, keyring_file, member_tags};
 
-use crate::start::Tasks;
+use crate::tasks::Tasks;
 
 /// Interval at which the WAN pool is compared with the servers in the LAN pool, even without events.
 const FLOOD_INTERVAL: Duration = Duration::from_secs(10);

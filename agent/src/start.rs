@@ -39,12 +39,11 @@ use telemetry::Gauge;
 use telemetry::audit::Audit;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::auto_config::{self, AutoConfigResult};
-use crate::running_server::RunningServer;
+use crate::running_server::{RunningServer, ServerNetwork};
 use crate::systemd::Notifier;
+use crate::tasks::Tasks;
 use crate::{agent_info, metrics, serf_pools};
 
 /// Parts of a running agent.
@@ -75,8 +74,7 @@ pub struct RunningAgent {
     pub notifier: Notifier,
     /// Watches of the configuration.
     pub watches: WatchRunner,
-    tasks: TaskTracker,
-    stop: CancellationToken,
+    tasks: Tasks,
     failures: mpsc::Receiver<anyhow::Error>,
 }
 
@@ -91,9 +89,7 @@ impl RunningAgent {
 
     /// Stops all tasks and closes all sockets.
     pub async fn stop(self) {
-        self.stop.cancel();
-        self.tasks.close();
-        self.tasks.wait().await;
+        self.tasks.shutdown().await;
         if let Some(server) = self.server {
             server.stop().await;
         }
@@ -107,36 +103,6 @@ impl RunningAgent {
 /// Envoy proxies that can wait for their configuration after the TLS handshake.
 const PROXIES_WAITING_MAX: usize = 64;
 
-/// Spawns tasks that stop with the agent.
-#[derive(Clone)]
-pub(crate) struct Tasks {
-    tracker: TaskTracker,
-    pub(crate) stop: CancellationToken,
-    failures: mpsc::Sender<anyhow::Error>,
-}
-
-impl Tasks {
-    /// Spawns a task that is cancelled when the agent stops.
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
-        self.tracker.spawn(async move { stop.run_until_cancelled(task).await });
-    }
-
-    /// Spawns a task whose failure stops the agent. It must return when `stop` is cancelled.
-    pub(crate) fn spawn_vital<E: Into<anyhow::Error> + Send>(
-        &self,
-        task: impl Future<Output = Result<(), E>> + Send + 'static,
-    ) {
-        let failures = self.failures.clone();
-        self.tracker.spawn(async move {
-            if let Err(error) = task.await {
-                // If the receiver is gone, the agent is already stopping.
-                let _ = failures.send(error.into()).await;
-            }
-        });
-    }
-}
-
 /// Returns the backend of a client agent, which forwards requests to the servers.
 fn remote_backend(config: &Config, connections: ConnectionPool, directory: &Directory, rates: &Arc<Rates>) -> Backend {
     let router = Router::new(config.datacenter.clone(), connections, directory.clone());
@@ -147,29 +113,28 @@ fn remote_backend(config: &Config, connections: ConnectionPool, directory: &Dire
 pub(crate) async fn start(
     mut config: Arc<Config>,
     shown: Json,
-    orders: ControlHandle,
-    introduced: Option<AutoConfigResult>,
+    control: ControlHandle,
+    issued: Option<AutoConfigResult>,
 ) -> Result<RunningAgent> {
     let lock = hold_data_dir(&config)?;
     let id = local::load_node_id(config.data_dir.as_deref(), config.node_id.as_deref())?;
     let tls = load_tls(&config)?;
-    let (sockets, peer_sockets) = (Sockets::bind(&mut config, &tls)?, peering::listener::bind(&mut config)?);
-    let (sender, failures) = mpsc::channel(1);
-    let tasks = Tasks { tracker: TaskTracker::new(), stop: CancellationToken::new(), failures: sender };
+    let (proxies, tls_proxies) = mpsc::channel(PROXIES_WAITING_MAX);
+    let sockets = Sockets::bind(&mut config, &tls, tls_proxies)?;
+    let peer_sockets = peering::listener::bind(&mut config)?;
+    let (http_connections, rates) = (sockets.http_connections.clone(), Arc::new(Rates::new(&config.limits)));
+    let (tasks, failures) = Tasks::new();
 
     metrics::start(&config, &tasks, &tls);
     metrics::trace(&config, &tasks)?;
     let tokens = Arc::new(tokens(&config));
     let connections = ConnectionPool::with_tls(tls.clone());
     let directory = Directory::new(connections.clone(), config.data_dir.as_ref().map(|dir| dir.join("servers.json")));
-    let (limit, rates) = limits(&config);
-    // Envoy proxies that connect with TLS.
-    let (proxies, tls_proxies) = mpsc::channel(PROXIES_WAITING_MAX);
     // A server must accept RPC requests before gossip announces it.
     let server = match config.server {
         true => {
-            let (shared, grpc_tls) = ((&tls, &rates), (peer_sockets, proxies));
-            Some(RunningServer::start(&config, &id, &connections, &directory, shared, grpc_tls).await?)
+            let network = ServerNetwork { connections: &connections, directory: &directory, tls: &tls, peer_sockets };
+            Some(RunningServer::start(&config, &id, network, &rates, proxies).await?)
         }
         false => None,
     };
@@ -177,7 +142,7 @@ pub(crate) async fn start(
         Some(server) => server.backend(),
         None => remote_backend(&config, connections, &directory, &rates),
     };
-    follow_authority(&config, &tasks, (&tls, &backend), &tokens, introduced)?;
+    follow_authority(&config, &tasks, &tls, &backend, &tokens, issued)?;
     let (lan, wan) = (serf_pools::start_lan(&config, &id).await?, serf_pools::start_wan(&config, &id).await?);
     if let Some((wan, server)) = wan.as_ref().zip(server.as_ref()) {
         serf_pools::flood(&tasks, &lan, wan, &config.datacenter);
@@ -187,9 +152,9 @@ pub(crate) async fn start(
     let heard = lan.events();
     follow_servers(&tasks, &lan, &directory, &config.datacenter);
     if let Some(server) = &server {
-        server.spawn_duties(&tasks, &lan, &config, &tokens);
+        server.spawn_tasks(&tasks, &lan, &config, &tokens);
     }
-    follow_figures(&tasks, &lan, server.as_ref().map(RunningServer::raft));
+    collect_metrics(&tasks, &lan, server.as_ref().map(RunningServer::raft));
     let rights =
         AclResolver::new((&config.acl).into(), NodeName::new(&config.node_name), tokens.clone(), backend.clone());
     let settings = agent_info::local_settings(&config, &id, tokens.clone());
@@ -197,9 +162,10 @@ pub(crate) async fn start(
     let events = Events::new(lan.clone(), local.clone());
     tasks.spawn(events.clone().run(heard, remote_exec(&config, &backend, &tokens)));
     let raft = server.as_ref().map(RunningServer::raft);
-    let facts = agent_info::facts((&config, shown), &local, (&lan, wan.clone()), events, raft, orders);
+    let handles = agent_info::Handles { local: &local, lan: &lan, wan: wan.clone(), events, raft, control };
+    let context = agent_info::context(&config, shown, handles);
     start_coordinate_updates(&config, &tasks, &lan, &backend, &tokens);
-    let dns = start_interfaces(&config, &tasks, &rights, &backend, facts, (sockets, tls_proxies, limit.clone()))?;
+    let dns = start_interfaces(&config, &tasks, &rights, &backend, context, sockets)?;
     tasks.spawn(tls.clone().follow_files(rpc::tls::LOOK_INTERVAL));
     let watches = WatchRunner::run(&config)?;
     let joined = join_others(&config, &tasks, &lan, wan.as_ref(), &local);
@@ -211,14 +177,13 @@ pub(crate) async fn start(
         server,
         tls,
         rates,
-        http_connections: limit,
+        http_connections,
         dns,
         _lock: lock,
         joined,
         notifier: Notifier::from_env(),
         watches,
-        tasks: tasks.tracker,
-        stop: tasks.stop,
+        tasks,
         failures,
     })
 }
@@ -246,7 +211,7 @@ fn start_coordinate_updates(config: &Config, tasks: &Tasks, lan: &Pool, backend:
 }
 
 /// Starts collecting the metrics of gossip and Raft.
-fn follow_figures(tasks: &Tasks, lan: &Pool, raft: Option<&RaftNode>) {
+fn collect_metrics(tasks: &Tasks, lan: &Pool, raft: Option<&RaftNode>) {
     metrics::collect(lan, raft);
     tasks.spawn(metrics::follow_members(lan.clone()));
     tasks.spawn(metrics::follow_queues(lan.clone()));
@@ -255,26 +220,21 @@ fn follow_figures(tasks: &Tasks, lan: &Pool, raft: Option<&RaftNode>) {
     }
 }
 
-/// Returns the connection limit and the rate limits.
-fn limits(config: &Config) -> (Arc<ConnectionLimiter>, Arc<Rates>) {
-    let limit = ConnectionLimiter::new(config.limits.http_max_conns_per_client as usize);
-    (limit, Arc::new(Rates::new(&config.limits)))
-}
-
 /// Uses and renews the certificate that the servers issued. A server that issues certificates also starts to accept
 /// them.
 fn follow_authority(
     config: &Arc<Config>,
     tasks: &Tasks,
-    (tls, backend): (&Arc<AgentTls>, &Backend),
+    tls: &Arc<AgentTls>,
+    backend: &Backend,
     tokens: &Arc<Tokens>,
-    introduced: Option<AutoConfigResult>,
+    issued: Option<AutoConfigResult>,
 ) -> Result<()> {
     let (tls, backend) = (tls.clone(), backend.clone());
-    if let Some(introduced) = introduced {
-        tls.give(introduced.given()?).context("the certificate issued by the servers")?;
-        tasks.spawn(auto_config::renew_certificate(config.clone(), tls, backend, tokens.clone(), introduced));
-    } else if config.introduction.is_offered() {
+    if let Some(issued) = issued {
+        tls.give(issued.given()?).context("the certificate issued by the servers")?;
+        tasks.spawn(auto_config::renew_certificate(config.clone(), tls, backend, tokens.clone(), issued));
+    } else if config.auto_config.is_offered() {
         tasks.spawn(server_runtime::auto_config::follow_roots(tls, backend));
     }
     Ok(())
@@ -289,7 +249,7 @@ pub(crate) fn tokens(config: &Config) -> Tokens {
 /// Loads the certificates for HTTPS and RPC.
 pub(crate) fn load_tls(config: &Config) -> Result<Arc<AgentTls>> {
     let (datacenter, domain) = (config.datacenter.clone(), config.domain.clone());
-    let accepts_no_client_cert = config.introduction.is_offered();
+    let accepts_no_client_cert = config.auto_config.is_offered();
     let role = Role { is_server: config.server, datacenter, domain, accepts_no_client_cert };
     AgentTls::load(role, &config.tls).context("TLS")
 }
@@ -440,16 +400,19 @@ async fn start_registrations(
 /// Bound sockets of the interfaces for clients.
 struct Sockets {
     http: Vec<http_api::Listener>,
+    http_connections: Arc<ConnectionLimiter>,
     dns: Vec<dns_server::Listener>,
-    xds: Vec<StdListener>,
-    xds_tls: (Vec<StdListener>, Arc<AgentTls>),
+    xds: xds_server::Listeners<ProxyConnection>,
 }
 
 impl Sockets {
-    fn bind(config: &mut Arc<Config>, tls: &Arc<AgentTls>) -> Result<Self> {
+    /// Binds the sockets. `accepted` are Envoy proxies that connect to the port that a server shares with its peers.
+    fn bind(config: &mut Arc<Config>, tls: &Arc<AgentTls>, accepted: mpsc::Receiver<ProxyConnection>) -> Result<Self> {
         let (http, dns) = (bind_http(config, tls)?, dns_server::bind(&config.dns_addrs())?);
-        let xds_tls = (xds_server::bind(config.xds_tls_addrs())?, Arc::clone(tls));
-        Ok(Self { http, dns, xds: bind_xds(config)?, xds_tls })
+        let http_connections = ConnectionLimiter::new(config.limits.http_max_conns_per_client as usize);
+        let tls_sockets = xds_server::bind(config.xds_tls_addrs())?;
+        let xds = xds_server::Listeners { sockets: bind_xds(config)?, tls_sockets, tls: Arc::clone(tls), accepted };
+        Ok(Self { http, http_connections, dns, xds })
     }
 }
 
@@ -489,7 +452,7 @@ fn start_interfaces(
     rights: &AclResolver,
     backend: &Backend,
     agent: Arc<AgentContext>,
-    (sockets, tls_proxies, http_connections): (Sockets, mpsc::Receiver<ProxyConnection>, Arc<ConnectionLimiter>),
+    sockets: Sockets,
 ) -> Result<Arc<dns_server::Current>> {
     let audit = config.audit.as_ref().map(Audit::open).transpose().context("cannot open the audit log")?;
     let policy = http_api::Policy::new(&config.http, config.acl.default_allow).map_err(anyhow::Error::msg)?;
@@ -538,14 +501,8 @@ fn start_interfaces(
         let entries = kept.cache.len() + kept.leaf_certificates.len();
         gauges.push(Gauge::new("consul.cache.entries_count", entries as f64));
     });
-    tasks.spawn_vital(xds_server::serve(
-        shared_with_proxies(config, &state),
-        sockets.xds,
-        sockets.xds_tls,
-        tls_proxies,
-        tasks.stop.clone(),
-    ));
-    tasks.spawn_vital(http_api::serve(state, sockets.http, http_connections, tasks.stop.clone()));
+    tasks.spawn_vital(xds_server::serve(shared_with_proxies(config, &state), sockets.xds, tasks.stop.clone()));
+    tasks.spawn_vital(http_api::serve(state, sockets.http, sockets.http_connections, tasks.stop.clone()));
     let answerer = dns_server::server_of(config, backend.clone(), rights.shared_tokens());
     let answerer = Arc::new(dns_server::Current::from_pointee(answerer));
     tasks.spawn_vital(dns_server::serve(answerer.clone(), sockets.dns, tasks.stop.clone()));
@@ -572,11 +529,11 @@ fn join_others(config: &Config, tasks: &Tasks, lan: &Pool, wan: Option<&Pool>, l
     if retry.entries.is_empty() {
         joined.notify_one();
     }
-    join_pool(tasks, lan, Resolver::new(config.ports.serf_lan), (retry, joined.clone()), local);
+    join_pool(tasks, lan, Resolver::new(config.ports.serf_lan), retry, joined.clone(), local);
     if let Some((wan, port)) = wan.zip(config.ports.serf_wan) {
         let (interval, tries_max) = (config.retry_interval_wan, config.retry_max_wan);
         let retry = RetryJoin { entries: config.retry_join_wan.clone(), interval, tries_max, any_member: false };
-        join_pool(tasks, wan, Resolver::new(port), (retry, Arc::default()), local);
+        join_pool(tasks, wan, Resolver::new(port), retry, Arc::default(), local);
     }
     joined
 }
@@ -585,7 +542,8 @@ fn join_pool(
     tasks: &Tasks,
     pool: &Pool,
     resolver: Resolver,
-    (retry, reached): (RetryJoin, Arc<Notify>),
+    retry: RetryJoin,
+    reached: Arc<Notify>,
     local: &Arc<LocalAgent>,
 ) {
     if !retry.entries.is_empty() {

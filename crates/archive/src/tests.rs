@@ -26,9 +26,9 @@ fn store() -> state::Store {
 
 fn archive() -> Vec<u8> {
     let server = Server { suffrage: 0, id: "x".to_owned(), address: "127.0.0.1:8300".to_owned() };
-    let facts = SnapshotInfo { term: 2, servers: vec![server], configuration_index: 1, now_ms: 1_795_375_637_354 };
+    let info = SnapshotInfo { term: 2, servers: vec![server], configuration_index: 1, now_ms: 1_795_375_637_354 };
     let mut bytes = Vec::new();
-    write(&mut bytes, &facts, &store().snapshot()).expect("memory takes it");
+    write(&mut bytes, &info, &store().snapshot()).expect("memory takes it");
     bytes
 }
 

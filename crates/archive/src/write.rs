@@ -20,16 +20,16 @@ const LEVEL: Compression = Compression::new(2);
 ///
 /// # Errors
 /// If writing to the output fails.
-pub fn write(output: impl Write, facts: &SnapshotInfo, state: &state::Snapshot) -> io::Result<Meta> {
+pub fn write(output: impl Write, info: &SnapshotInfo, state: &state::Snapshot) -> io::Result<Meta> {
     let mut sum = BufWriter::with_capacity(64 * 1024, Sum(Context::new(&SHA256)));
     let size = state.write_to(&mut sum)?;
     let sum = hex(sum.into_inner().map_err(io::IntoInnerError::into_error)?.0.finish());
-    let meta = meta(facts, state.index(), size)?;
+    let meta = meta(info, state.index(), size)?;
     let meta_text = serde_json::to_vec(&meta)?;
     let meta_sum = hex(sha256(&meta_text));
     let sums = format!("{meta_sum}  {META}\n{sum}  {STATE}\n");
 
-    let now = facts.now_ms / 1000;
+    let now = info.now_ms / 1000;
     let mut out = BufWriter::with_capacity(64 * 1024, GzEncoder::new(output, LEVEL));
     put(&mut out, META, &meta_text, now)?;
     let entry = Entry { name: STATE.to_owned(), size };
@@ -44,17 +44,17 @@ pub fn write(output: impl Write, facts: &SnapshotInfo, state: &state::Snapshot) 
     Ok(meta)
 }
 
-fn meta(facts: &SnapshotInfo, index: u64, size: u64) -> io::Result<Meta> {
-    let addresses: Vec<&str> = facts.servers.iter().map(|server| server.address.as_str()).collect();
+fn meta(info: &SnapshotInfo, index: u64, size: u64) -> io::Result<Meta> {
+    let addresses: Vec<&str> = info.servers.iter().map(|server| server.address.as_str()).collect();
     let peers = rmp_serde::to_vec_named(&addresses).map_err(io::Error::other)?;
     Ok(Meta {
         version: 1,
-        id: format!("{}-{index}-{}", facts.term, facts.now_ms),
+        id: format!("{}-{index}-{}", info.term, info.now_ms),
         index,
-        term: facts.term,
+        term: info.term,
         peers: base64::engine::general_purpose::STANDARD.encode(peers),
-        configuration: Servers { servers: facts.servers.clone() },
-        configuration_index: facts.configuration_index,
+        configuration: Servers { servers: info.servers.clone() },
+        configuration_index: info.configuration_index,
         size,
     })
 }

@@ -76,7 +76,7 @@ const LISTS: [(&str, &str); 4] = [
     ("auto_config.authorization.static.list_claim_mappings", "ListClaimMappings"),
 ];
 
-pub(crate) fn introduction(reader: &mut Reader<'_>) -> AutoConfigSettings {
+pub(crate) fn auto_config(reader: &mut Reader<'_>) -> AutoConfigSettings {
     let is_configured = reader.flag("auto_config.enabled");
     let is_encrypted = reader.flag("auto_encrypt.tls");
     let by = match (is_configured, is_encrypted) {
@@ -128,14 +128,14 @@ fn check_server(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Str
     if reader.flag("auto_config.enabled") {
         reader.refuse("auto_config.enabled", "auto_config.enabled cannot be set to true for server agents.");
     }
-    if config.introduction.gives_certificates && !rpc.verify_incoming {
+    if config.auto_config.gives_certificates && !rpc.verify_incoming {
         warnings.push(
             "auto_encrypt.allow_tls gives certificates that nobody asks for: set verify_incoming or verify_incoming_rpc, \
              once all agents speak TLS"
                 .to_owned(),
         );
     }
-    if config.introduction.authorizer.is_some() && !rpc.has_identity() {
+    if config.auto_config.authorizer.is_some() && !rpc.has_identity() {
         let text = "auto_config.authorization.enabled cannot be set without providing a TLS certificate for the server";
         reader.refuse("auto_config.authorization.enabled", text);
     }
@@ -143,14 +143,14 @@ fn check_server(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Str
 
 fn check_client(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<String>) {
     let rpc = &config.tls.internal_rpc;
-    if config.introduction.gives_certificates {
+    if config.auto_config.gives_certificates {
         reader.refuse("auto_encrypt.allow_tls", "auto_encrypt.allow_tls can only be used on a server.");
     }
-    if config.introduction.authorizer.is_some() {
+    if config.auto_config.authorizer.is_some() {
         let text = "auto_config.authorization.enabled cannot be set to true for client agents";
         reader.refuse("auto_config.authorization.enabled", text);
     }
-    match &config.introduction.by {
+    match &config.auto_config.by {
         None => {}
         Some(AutoConfigMethod::Token) if !rpc.has_authorities() && !reader.has_refused("verify_outgoing") => {
             let text = "auto_encrypt.tls needs ca_file or ca_path: without authorities anybody could pass for a server";
@@ -181,7 +181,7 @@ fn check_client(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Str
 
 /// The authorizer as `/v1/agent/self` shows it.
 pub(crate) fn shown_authorizer(config: &Config) -> Value {
-    let authorizer = config.introduction.authorizer.as_ref();
+    let authorizer = config.auto_config.authorizer.as_ref();
     let mut method = json!({
         "BoundAudiences": null, "BoundIssuer": "", "ClaimMappings": null,
         "ClockSkewLeeway": 0, "ExpirationLeeway": 0, "JWKSCACert": "", "JWKSURL": "", "JWTSupportedAlgs": null,

@@ -62,7 +62,7 @@ pub struct Config {
     /// TLS of HTTPS and RPC.
     pub tls: Tls,
     /// Settings of `auto_encrypt` and `auto_config`.
-    pub introduction: AutoConfigSettings,
+    pub auto_config: AutoConfigSettings,
     /// Default for connections without a matching intention; `None` if the ACL default policy decides.
     pub default_intention_allow: Option<bool>,
     /// Cluster peering.
@@ -554,14 +554,14 @@ impl Config {
     /// Addresses that HTTPS listens on; empty when it is off or there will be no certificate to show.
     #[must_use]
     pub fn https_addrs(&self) -> Vec<SocketAddr> {
-        let has_identity = self.tls.https.has_identity() || self.introduction.by.is_some();
+        let has_identity = self.tls.https.has_identity() || self.auto_config.by.is_some();
         with_port(&self.addresses.https, self.ports.https.filter(|_| has_identity))
     }
 
     /// Addresses on which a client agent serves proxies with TLS; empty without a certificate.
     #[must_use]
     pub fn xds_tls_addrs(&self) -> &[SocketAddr] {
-        let has_identity = self.tls.grpc.has_identity() || self.introduction.by.is_some();
+        let has_identity = self.tls.grpc.has_identity() || self.auto_config.by.is_some();
         if has_identity { &self.xds.tls_addrs } else { &[] }
     }
 

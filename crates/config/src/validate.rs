@@ -110,7 +110,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
         addresses,
         unix_sockets: unix_sockets(reader),
         tls: crate::tls::tls(reader),
-        introduction: crate::auto_config::introduction(reader),
+        auto_config: crate::auto_config::auto_config(reader),
         default_intention_allow: default_intention_allow(reader),
         peering,
         xds,

@@ -92,13 +92,13 @@ async fn all_pools(
     relay_factor: u8,
     local_only: bool,
 ) -> Result<Vec<KeyReport>, Failure> {
-    let facts = &call.state.agent;
-    if !facts.identity.server {
+    let context = &call.state.agent;
+    if !context.identity.server {
         return Err(Failure::internal("keyring operations must run against a server node"));
     }
     let datacenter = || call.state.datacenter.clone();
     let in_wan = async {
-        match facts.wan.as_ref().filter(|_| !local_only) {
+        match context.wan.as_ref().filter(|_| !local_only) {
             Some(wan) => {
                 let report = run(wan, operation, key, relay_factor).await;
                 Some(KeyReport { wan: true, datacenter: datacenter(), ..report })
@@ -108,7 +108,7 @@ async fn all_pools(
     };
     let in_others =
         async { if local_only { Vec::new() } else { in_other_datacenters(call, operation, key, relay_factor).await } };
-    let (wan, lan, others) = tokio::join!(in_wan, run(&facts.lan, operation, key, relay_factor), in_others);
+    let (wan, lan, others) = tokio::join!(in_wan, run(&context.lan, operation, key, relay_factor), in_others);
     let lan = KeyReport { datacenter: datacenter(), ..lan };
     let reports: Vec<KeyReport> = wan.into_iter().chain([lan]).chain(others).collect();
     match errors(&reports).as_slice() {

@@ -23,7 +23,7 @@ pub struct StandaloneAgent {
     /// State of its HTTP API.
     pub state: Arc<HttpState>,
     /// Receiver of its control requests.
-    pub orders: tokio::sync::mpsc::Receiver<ControlRequest>,
+    pub control: tokio::sync::mpsc::Receiver<ControlRequest>,
 }
 
 impl StandaloneAgent {
@@ -41,7 +41,7 @@ impl StandaloneAgent {
         };
         let local = LocalAgent::open(settings, None, &[], &[], None).await.expect("nothing to load");
         let lan = Pool::start(alone()).await.expect("loopback can be bound");
-        let (orders, queue) = ControlHandle::channel();
+        let (control, queue) = ControlHandle::channel();
         let connections = ConnectionPool::new();
         let directory = Directory::new(connections.clone(), None);
         let identity = Identity {
@@ -51,14 +51,14 @@ impl StandaloneAgent {
             server: false,
             xds_port: -1,
         };
-        let facts = AgentContext {
+        let context = AgentContext {
             events: Events::new(lan.clone(), local.clone()),
             local,
             resolver: Resolver::new(lan.local().addr.port()),
             lan,
             wan: None,
             wan_resolver: Resolver::new(8302),
-            orders,
+            control,
             identity,
             debug_config: serde_json::json!({}),
             more_stats: Box::new(StatGroups::new),
@@ -67,7 +67,7 @@ impl StandaloneAgent {
         let state = HttpState {
             rights: AclResolver::off(backend.clone()),
             backend,
-            agent: Arc::new(facts),
+            agent: Arc::new(context),
             datacenter: "dc1".to_owned(),
             domain: "consul".to_owned(),
             metrics_proxy: None,
@@ -89,7 +89,7 @@ impl StandaloneAgent {
             limits: Limits::default(),
             policy: http_api::Policy::default(),
         };
-        Self { state: Arc::new(state), orders: queue }
+        Self { state: Arc::new(state), control: queue }
     }
 }
 

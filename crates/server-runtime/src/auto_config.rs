@@ -55,11 +55,11 @@ impl AutoConfigServer {
     /// # Errors
     /// Returns an error if the authorization settings are invalid.
     pub fn new(config: &Config, tls: &Arc<AgentTls>) -> Result<Option<Self>> {
-        let introduction = &config.introduction;
-        if !introduction.is_offered() {
+        let auto_config = &config.auto_config;
+        if !auto_config.is_offered() {
             return Ok(None);
         }
-        let authorizer = introduction.authorizer.as_ref().map(|given| {
+        let authorizer = auto_config.authorizer.as_ref().map(|given| {
             let method = AclAuthMethod {
                 name: "Auto Config Authorizer".to_owned(),
                 kind: "jwt".to_owned(),
@@ -73,7 +73,7 @@ impl AutoConfigServer {
         let keyring = config.data_dir.as_ref().filter(|_| !config.gossip_encryption.disable_keyring_file);
         Ok(Some(Self {
             tls: tls.clone(),
-            gives_certificates: introduction.gives_certificates,
+            gives_certificates: auto_config.gives_certificates,
             authorizer: authorizer.transpose()?,
             settings: settings(config),
             gossip_port: config.ports.serf_lan,

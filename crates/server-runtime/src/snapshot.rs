@@ -15,7 +15,7 @@ impl Server {
     /// Starts a transfer with the current state of this server.
     pub(super) fn begin_save(&self, consistency: Consistency) -> Result<Response, RequestError> {
         let state = self.raft().reader().view().snapshot();
-        let facts = self.raft().archive_facts();
+        let info = self.raft().archive_facts();
         let meta = ReadMeta {
             index: state.index(),
             known_leader: self.raft().leadership().borrow().leader.is_some(),
@@ -24,7 +24,7 @@ impl Server {
             ..ReadMeta::default()
         };
         let transfer = self.transfers().send(move |mut out| {
-            let written = archive::write(&mut out, &facts, &state).and_then(|_| out.flush());
+            let written = archive::write(&mut out, &info, &state).and_then(|_| out.flush());
             written.inspect_err(|error| tracing::debug!(%error, "failed to save a snapshot completely"))
         })?;
         Ok(Response::Transfer { server: self.raft().id(), transfer, meta })

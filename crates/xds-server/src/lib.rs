@@ -146,28 +146,34 @@ pub fn bind(addresses: &[SocketAddr]) -> io::Result<Vec<StdListener>> {
     addresses.iter().map(bind).collect()
 }
 
-/// Serves proxies until `stop` is cancelled, on `sockets` without and on `tls_sockets` with TLS. `secure` are connections whose TLS
-/// handshake is complete.
+/// Sources of the connections of proxies.
+pub struct Listeners<S> {
+    /// Sockets without TLS.
+    pub sockets: Vec<StdListener>,
+    /// Sockets with TLS.
+    pub tls_sockets: Vec<StdListener>,
+    /// Certificates for `tls_sockets`.
+    pub tls: Arc<AgentTls>,
+    /// Connections from another listener, whose TLS handshake is complete.
+    pub accepted: mpsc::Receiver<S>,
+}
+
+/// Serves proxies until `stop` is cancelled.
 ///
 /// # Errors
 /// When a socket cannot be used.
-pub async fn serve<S>(
-    shared: Arc<Shared>,
-    sockets: Vec<StdListener>,
-    (tls_sockets, tls): (Vec<StdListener>, Arc<AgentTls>),
-    mut secure: mpsc::Receiver<S>,
-    stop: CancellationToken,
-) -> io::Result<()>
+pub async fn serve<S>(shared: Arc<Shared>, listeners: Listeners<S>, stop: CancellationToken) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
+    let Listeners { sockets, tls_sockets, tls, mut accepted } = listeners;
     let permits = Arc::new(Semaphore::new(STREAMS_MAX));
     let tls_sockets = tls_sockets.into_iter().map(|socket| (socket, Some(Arc::clone(&tls))));
     for (socket, tls) in sockets.into_iter().map(|socket| (socket, None)).chain(tls_sockets) {
         let socket = TcpListener::from_std(socket)?;
         tokio::spawn(accept(socket, tls, Arc::clone(&shared), Arc::clone(&permits), stop.clone()));
     }
-    while let Some(Some(stream)) = stop.run_until_cancelled(secure.recv()).await {
+    while let Some(Some(stream)) = stop.run_until_cancelled(accepted.recv()).await {
         spawn_connection(stream, &shared, &permits, &stop);
     }
     stop.cancelled().await;

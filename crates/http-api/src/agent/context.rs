@@ -29,7 +29,7 @@ pub struct AgentContext {
     /// Resolver for the WAN pool, which has a different default port.
     pub wan_resolver: Resolver,
     /// Handle for leave and reload requests.
-    pub orders: ControlHandle,
+    pub control: ControlHandle,
     /// `Config` of `/v1/agent/self`.
     pub identity: Identity,
     /// `DebugConfig` of `/v1/agent/self`: the effective configuration without secrets.

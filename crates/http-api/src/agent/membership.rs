@@ -20,8 +20,8 @@ use crate::reply::{Answer, Failure, Reply};
 
 /// `GET /v1/agent/self`
 pub async fn self_view(call: &Call<'_>) -> Answer {
-    let facts = &*call.state.agent;
-    let identity = &facts.identity;
+    let context = &*call.state.agent;
+    let identity = &context.identity;
     Reply::json_of(&json!({
         "Config": {
             "Datacenter": identity.datacenter,
@@ -31,11 +31,11 @@ pub async fn self_view(call: &Call<'_>) -> Answer {
             "Server": identity.server,
             "Version": CONSUL_API_VERSION,
         },
-        "DebugConfig": facts.debug_config,
-        "Coord": serf::coordinates::own(&facts.lan),
-        "Member": member_tags::agent_member(&facts.lan.local()),
-        "Stats": stats(facts),
-        "Meta": facts.local.node().meta,
+        "DebugConfig": context.debug_config,
+        "Coord": serf::coordinates::own(&context.lan),
+        "Member": member_tags::agent_member(&context.lan.local()),
+        "Stats": stats(context),
+        "Meta": context.local.node().meta,
         "xDS": {
             "SupportedProxies": { "envoy": xds_server::SUPPORTED_VERSIONS },
             "Port": identity.xds_port,
@@ -44,14 +44,15 @@ pub async fn self_view(call: &Call<'_>) -> Answer {
     }))
 }
 
-fn stats(facts: &AgentContext) -> StatGroups {
+fn stats(context: &AgentContext) -> StatGroups {
     let pairs = |pairs: &[(&str, String)]| -> TextMap {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect()
     };
-    let (ttls, monitors) = facts.local.running_checks();
-    let (services, checks) = facts.local.with_registry(|registry| (registry.services().len(), registry.checks().len()));
+    let (ttls, monitors) = context.local.running_checks();
+    let (services, checks) =
+        context.local.with_registry(|registry| (registry.services().len(), registry.checks().len()));
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let mut groups: StatGroups = (facts.more_stats)();
+    let mut groups: StatGroups = (context.more_stats)();
     let mut add = |name: &str, group: TextMap| groups.insert(name.to_owned(), group);
     add(
         "agent",
@@ -80,8 +81,8 @@ fn stats(facts: &AgentContext) -> StatGroups {
             ("version", format!("concord {CONCORD_VERSION}")),
         ]),
     );
-    add("serf_lan", facts.lan.stats());
-    if let Some(wan) = &facts.wan {
+    add("serf_lan", context.lan.stats());
+    if let Some(wan) = &context.wan {
         add("serf_wan", wan.stats());
     }
     groups
@@ -98,9 +99,9 @@ fn go_architecture() -> &'static str {
 
 /// `GET /v1/agent/version`
 pub async fn version(_: &Call<'_>) -> Answer {
-    let facts =
+    let context =
         BTreeMap::from([("SHA", ""), ("BuildDate", BUILD_DATE), ("HumanVersion", CONSUL_API_VERSION), ("FIPS", "")]);
-    Reply::json_of(&facts)
+    Reply::json_of(&context)
 }
 
 /// `GET /v1/agent/members`
@@ -123,8 +124,8 @@ pub async fn members(call: &Call<'_>) -> Answer {
 
 /// The pool that `?wan` chooses; `None` when this agent is not in it.
 fn pool_of<'a>(call: &'a Call<'_>) -> Option<&'a Pool> {
-    let facts = &call.state.agent;
-    if is_wan(call) { facts.wan.as_ref() } else { Some(&facts.lan) }
+    let context = &call.state.agent;
+    if is_wan(call) { context.wan.as_ref() } else { Some(&context.lan) }
 }
 
 fn is_wan(call: &Call<'_>) -> bool {
@@ -141,8 +142,8 @@ pub async fn join(call: &Call<'_>) -> Answer {
         let why = multi_error(&["Failed to resolve : lookup : no such host"]);
         return Err(Failure::internal(why));
     }
-    let facts = &call.state.agent;
-    let resolver = if is_wan(call) { &facts.wan_resolver } else { &facts.resolver };
+    let context = &call.state.agent;
+    let resolver = if is_wan(call) { &context.wan_resolver } else { &context.resolver };
     let (contacted, failures) = joining::join_once(pool, resolver, &[address]).await;
     if contacted == 0 {
         return Err(Failure::internal(multi_error(&failures)));
@@ -153,7 +154,7 @@ pub async fn join(call: &Call<'_>) -> Answer {
 
 /// `PUT /v1/agent/leave`
 pub async fn leave(call: &Call<'_>) -> Answer {
-    call.state.agent.orders.leave().await;
+    call.state.agent.control.leave().await;
     done()
 }
 
@@ -174,7 +175,7 @@ pub async fn force_leave(call: &Call<'_>) -> Answer {
 
 /// `PUT /v1/agent/reload`
 pub async fn reload(call: &Call<'_>) -> Answer {
-    match call.state.agent.orders.reload().await {
+    match call.state.agent.control.reload().await {
         Ok(()) => done(),
         Err(reason) => Err(Failure::new(StatusCode::INTERNAL_SERVER_ERROR, reason)),
     }

@@ -49,8 +49,8 @@ fn no_metrics() -> Failure {
 
 /// `GET /v1/agent/host`
 pub async fn host(_: &Call<'_>) -> Answer {
-    let facts = tokio::task::spawn_blocking(crate::host_info::describe).await;
-    Reply::json_of(&facts.map_err(|error| Failure::internal(format!("cannot read host information: {error}")))?)
+    let context = tokio::task::spawn_blocking(crate::host_info::describe).await;
+    Reply::json_of(&context.map_err(|error| Failure::internal(format!("cannot read host information: {error}")))?)
 }
 
 /// `GET /v1/agent/monitor`: streams new log lines until the client disconnects.

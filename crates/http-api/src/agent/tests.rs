@@ -179,11 +179,11 @@ async fn leave_and_reload_are_sent_to_the_agent() {
         let refused = ask(&state, "PUT", "reload", "").await;
         (refused, ask(&state, "PUT", "leave", "").await)
     });
-    match agent.orders.recv().await {
+    match agent.control.recv().await {
         Some(ControlRequest::Reload(answer)) => answer.send(Err("bad".to_owned())).expect("still waiting"),
         other => panic!("not a reload: {other:?}"),
     }
-    match agent.orders.recv().await {
+    match agent.control.recv().await {
         Some(ControlRequest::Leave(answer)) => answer.send(()).expect("still waiting"),
         other => panic!("not a leave: {other:?}"),
     }
