@@ -79,7 +79,9 @@ impl Intentions {
             if callers.len() >= CALLERS_MAX {
                 callers.retain(|_, caller| caller.open > 0);
             }
-            callers.insert(peer.uri.clone(), Caller { is_allowed, denied: CancellationToken::new(), open: 0 });
+            // Another connection of the caller may have been admitted meanwhile. Its token must stay.
+            let caller = Caller { is_allowed, denied: CancellationToken::new(), open: 0 };
+            callers.entry(peer.uri.clone()).or_insert(caller);
         }
     }
 
@@ -134,5 +136,46 @@ impl Intentions {
             }
             caller.is_allowed = is_allowed;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::sync::atomic::AtomicBool;
+
+    use hyper::server::conn::http1;
+    use hyper::service::service_fn;
+    use hyper_util::rt::TokioIo;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Starts an agent that gives the same decision about every caller.
+    async fn agent(allows: &'static AtomicBool) -> Client {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = Client::new(&listener.local_addr().unwrap().to_string()).unwrap();
+        let decide = move |request: hyper::Request<hyper::body::Incoming>| async move {
+            http_body_util::BodyExt::collect(request).await.unwrap();
+            Ok::<_, Infallible>(hyper::Response::new(json!({"Authorized": allows.load(Ordering::SeqCst)}).to_string()))
+        };
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service_fn(decide)));
+            }
+        });
+        client
+    }
+
+    #[tokio::test]
+    async fn a_deny_closes_first_connections_that_arrived_together() {
+        static ALLOWS: AtomicBool = AtomicBool::new(true);
+        let intentions = Intentions::new(agent(&ALLOWS).await, "api".to_owned());
+        let peer = Peer { uri: "web".to_owned(), trust_domain: String::new(), service: "web".to_owned() };
+        let (first, second) = tokio::join!(intentions.admit(&peer), intentions.admit(&peer));
+        let admissions = [first, second].map(|admission| admission.unwrap().unwrap());
+        ALLOWS.store(false, Ordering::SeqCst);
+        intentions.decide_again().await;
+        assert_eq!(admissions.map(|admission| admission.denied.is_cancelled()), [true, true]);
     }
 }
