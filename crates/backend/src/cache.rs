@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::Backend;
+use crate::retry::is_refusal;
 
 /// Maximum number of cached results.
 const ENTRIES_MAX: usize = 2048;
@@ -333,11 +334,6 @@ pub fn count(kind: &str, outcome: &str) {
 pub fn fetched(kind: &str) {
     count(kind, "fetch_success");
     telemetry::count("consul.cache.fetch_success", &[]);
-}
-
-/// Returns whether a retry would have the same result.
-fn is_refusal(error: &RequestError) -> bool {
-    matches!(error.kind, ErrorKind::BadRequest | ErrorKind::Denied | ErrorKind::NotFound)
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::ca_client::{self, KnownRoots, Roots, WAIT};
+use crate::retry::is_refusal;
 use crate::{Backend, cache};
 
 /// Maximum number of cached certificates.
@@ -254,11 +255,6 @@ impl Renewer {
         let used = Duration::from_secs(self.used.load(Ordering::Relaxed));
         used + IDLE_MAX < self.began.elapsed()
     }
-}
-
-/// Returns whether a retry would have the same result.
-fn is_refusal(error: &RequestError) -> bool {
-    matches!(error.kind, ErrorKind::BadRequest | ErrorKind::Denied | ErrorKind::NotFound)
 }
 
 fn failed(text: impl Into<String>) -> RequestError {

@@ -1,6 +1,14 @@
-//! Pauses between failed requests.
+//! Retries of failed requests.
 
 use std::time::Duration;
+
+use server::request::{ErrorKind, RequestError};
+
+/// Returns whether the servers refused a request, so that a retry would have the same result.
+#[must_use]
+pub fn is_refusal(error: &RequestError) -> bool {
+    matches!(error.kind, ErrorKind::BadRequest | ErrorKind::Denied | ErrorKind::NotFound)
+}
 
 /// Returns the pause after a failure that follows a number of others: `first`, doubled with each of them, but at most `longest`.
 #[must_use]

@@ -181,7 +181,9 @@ impl InputQuery {
                         let Source { service, key, .. } = &self.source;
                         tracing::warn!(target: "agent::xds", %service, input = ?key, %error, "cannot read a part of a proxy's configuration, will retry");
                     }
-                    self.set(None).await;
+                    if retry::is_refusal(&error) || !self.source.key.is_essential() {
+                        self.set(None).await;
+                    }
                     let pause = retry::pause(failures, RETRY_FIRST, RETRY_MAX);
                     failures += 1;
                     sleep(pause.mul_f64(rand::random_range(0.75..1.0))).await;

@@ -73,6 +73,31 @@ pub enum InputKey {
     },
 }
 
+impl InputKey {
+    /// Returns whether a proxy keeps its configuration until the servers have answered for this input. The others concern
+    /// one destination or certificate, whose failure must not block the rest.
+    #[must_use]
+    pub fn is_essential(&self) -> bool {
+        match self {
+            Self::Roots
+            | Self::Intentions
+            | Self::IntentionsOf { .. }
+            | Self::ServiceDefaults
+            | Self::ProxyDefaults
+            | Self::ConfigEntry { .. }
+            | Self::ConfigEntries { .. }
+            | Self::GatewayServices => true,
+            Self::Leaf { .. }
+            | Self::LeafOf { .. }
+            | Self::Chain(_)
+            | Self::Instances { .. }
+            | Self::InstancesOutside { .. }
+            | Self::Gateways { .. }
+            | Self::PreparedQuery { .. } => false,
+        }
+    }
+}
+
 /// A discovery chain with the overrides of the caller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ChainKey {

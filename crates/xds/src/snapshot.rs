@@ -269,7 +269,11 @@ impl<'a> Snapshot<'a> {
     /// only tried, if there are any.
     pub(crate) fn policies(&self, intentions: &InputKey, service: &str, is_http: bool) -> (Policy, Option<Policy>) {
         let matching = self.inputs.json(intentions);
-        let all: Vec<Intention> = matching.get(service).and_then(|all| Vec::deserialize(all).ok()).unwrap_or_default();
+        let Some(Ok(all)) = matching.get(service).map(Option::<Vec<Intention>>::deserialize) else {
+            // The unknown intentions could deny any caller.
+            return (Policy::new(Vec::new(), false, is_http), None);
+        };
+        let all = all.unwrap_or_default();
         let policy = |intentions| Policy::new(intentions, self.proxy.allows_by_default, is_http);
         let enforced: Vec<Intention> = all.iter().filter(|intention| !intention.dry_run).cloned().collect();
         let has_dry_run = enforced.len() < all.len();
@@ -332,4 +336,31 @@ pub(crate) fn setting(config: &Json, name: &str) -> Json {
     let plain = |text: &str| text.replace('_', "").to_ascii_lowercase();
     let found = config.as_object().into_iter().flatten().find(|(key, _)| plain(key) == plain(name));
     found.map(|(_, value)| value.clone()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn proxy(kind: &str) -> Proxy {
+        let proxy = json!({"DestinationServiceName": "api"});
+        Proxy {
+            service: Arc::new(NodeService { kind: kind.to_owned(), proxy, ..NodeService::default() }),
+            datacenter: "dc1".to_owned(),
+            dns_domain: "consul".to_owned(),
+            allows_by_default: true,
+            exposed_checks: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn unreadable_intentions_deny_all_callers() {
+        for (document, denied) in [(None, "*"), (Some(r#"{"api": 7}"#), "*"), (Some(r#"{"api": []}"#), "")] {
+            let (proxy, mut inputs) = (proxy(model::CONNECT_PROXY), Inputs::default());
+            inputs.set(InputKey::Intentions, document.map(Into::into));
+            assert_eq!(Snapshot::new(&proxy, &inputs).own_policies().0.denied().concat(), denied, "{document:?}");
+        }
+    }
 }
