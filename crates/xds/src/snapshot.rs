@@ -356,6 +356,24 @@ mod tests {
     }
 
     #[test]
+    fn a_terminating_gateway_uses_the_default_protocol_unless_a_service_has_one() {
+        let (proxy, mut inputs) = (proxy(model::TERMINATING_GATEWAY), Inputs::default());
+        let mut filter_after = |key, document: Json| {
+            inputs.set(key, Some(document.to_string().into()));
+            Snapshot::new(&proxy, &inputs).documents(Kind::Filter).remove(0).0
+        };
+        let mut link = model::GatewayLink::default();
+        link.service.name = "db".to_owned();
+        assert_eq!(filter_after(InputKey::GatewayServices, json!([link])), "intentions-tcp/db");
+        assert_eq!(
+            filter_after(InputKey::ProxyDefaults, json!({"Config": {"protocol": "http"}})),
+            "intentions-http/db"
+        );
+        let own = InputKey::ConfigEntry { kind: model::EntryKind::ServiceDefaults, name: "db".to_owned() };
+        assert_eq!(filter_after(own, json!({"Protocol": "tcp"})), "intentions-tcp/db");
+    }
+
+    #[test]
     fn unreadable_intentions_deny_all_callers() {
         for (document, denied) in [(None, "*"), (Some(r#"{"api": 7}"#), "*"), (Some(r#"{"api": []}"#), "")] {
             let (proxy, mut inputs) = (proxy(model::CONNECT_PROXY), Inputs::default());

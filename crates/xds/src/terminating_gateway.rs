@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use model::{CheckServiceNode, EntryKind, GatewayLink, Json, Status};
+use model::{CheckServiceNode, EntryKind, GatewayLink, Json, Status, merge_central_config};
 use serde::Deserialize as _;
 use serde_json::json;
 
@@ -12,7 +12,7 @@ use crate::inputs::InputKey;
 use crate::intentions::{self, CONNECTIONS, NETWORK_FILTER, Policy, REQUESTS};
 use crate::listeners::{HTTP_MANAGER, http_manager, inbound_filters, listener, read_server_names, tcp_proxy};
 use crate::resource::Kind;
-use crate::snapshot::{Snapshot, is_http};
+use crate::snapshot::{Snapshot, is_http, setting};
 
 /// Time to connect to a service.
 const CONNECT_TIMEOUT: &str = "5s";
@@ -94,7 +94,10 @@ impl Outside<'_> {
     }
 
     fn is_http(&self) -> bool {
-        is_http(text(&self.snapshot.inputs.json(&protocol_key(self.service())), "Protocol"))
+        let entries =
+            [protocol_key(self.service()), InputKey::ProxyDefaults].map(|key| self.snapshot.inputs.json(&key));
+        let settings = merge_central_config(&json!({}), entries[0].as_object(), entries[1].as_object());
+        is_http(setting(&settings["Config"], "protocol").as_str().unwrap_or_default())
     }
 
     fn filter_name(&self) -> String {
