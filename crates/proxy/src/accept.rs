@@ -23,9 +23,12 @@ pub async fn accept<F>(
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
+        let permit = tokio::select! {
+            Ok(permit) = Arc::clone(&permits).acquire_owned() => permit,
+            () = stop.cancelled(), if permits.available_permits() == 0 => return,
+        };
         let accepted = tokio::select! {
             accepted = socket.accept() => accepted,
             // The system resets connections that wait when a listener is closed.
@@ -38,7 +41,7 @@ pub async fn accept<F>(
             Ok((stream, address)) => {
                 let handled = handle(stream, address);
                 connections.spawn(async move {
-                    let _place = place;
+                    let _permit = permit;
                     handled.await;
                 });
             }

@@ -34,6 +34,7 @@ use std::time::Duration;
 use client::Client;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -101,24 +102,23 @@ pub async fn run(
         access_log: AccessLog::open(&access_logs),
         connections: connections.clone(),
     });
-    let mut running: HashMap<Listener, CancellationToken> = HashMap::new();
+    let mut running: HashMap<Listener, RunningListener> = HashMap::new();
     let mut is_first = true;
     loop {
         let wanted = settings.borrow_and_update().listeners();
-        running.retain(|listener, accepting| {
-            let is_wanted = wanted.contains(listener);
-            if !is_wanted {
-                tracing::info!(target: "agent::proxy", %listener, "stopped listening");
-                accepting.cancel();
-            }
-            is_wanted
-        });
+        let outdated: Vec<_> = running.extract_if(|listener, _| !wanted.contains(listener)).collect();
+        for (listener, RunningListener { stop, task }) in outdated {
+            stop.cancel();
+            // Its successor may need the same port. A task that panicked has closed its socket too.
+            let _ = task.await;
+            tracing::info!(target: "agent::proxy", %listener, "stopped listening");
+        }
         for listener in wanted {
             if running.contains_key(&listener) {
                 continue;
             }
             match start(&proxy, &listener, &stop).await {
-                Ok(accepting) => drop(running.insert(listener, accepting)),
+                Ok(started) => drop(running.insert(listener, started)),
                 Err(error) if is_first => return Err(error),
                 Err(error) => tracing::error!(target: "agent::proxy", %error, "a listener was not started"),
             }
@@ -144,28 +144,28 @@ pub async fn run(
     Ok(())
 }
 
-/// Binds a listener and accepts connections until the returned token is cancelled.
+/// A listener that accepts connections until `stop` is cancelled. Its socket is closed when the task ends.
+struct RunningListener {
+    stop: CancellationToken,
+    task: JoinHandle<()>,
+}
+
+/// Binds a listener and starts to accept connections.
 async fn start(
     proxy: &Arc<Proxy>,
     listener: &Listener,
     stop: &CancellationToken,
-) -> Result<CancellationToken, ProxyError> {
+) -> Result<RunningListener, ProxyError> {
     let address = listener.address();
     let socket = TcpListener::bind(address).await;
     let socket = socket.map_err(|cause| ProxyError::Bind { address: address.to_owned(), cause })?;
     tracing::info!(target: "agent::proxy", %listener, "listening");
-    let accepting = stop.child_token();
-    match listener {
-        Listener::Inbound(settings) => {
-            tokio::spawn(inbound::serve(Arc::clone(proxy), socket, settings.clone(), accepting.clone()));
-        }
-        Listener::Upstream(settings) => {
-            tokio::spawn(outbound::serve(Arc::clone(proxy), socket, settings.clone(), accepting.clone()));
-        }
-        Listener::Gateway(_) => drop(tokio::spawn(gateway::serve(Arc::clone(proxy), socket, accepting.clone()))),
-        Listener::Metrics(_) => {
-            tokio::spawn(metrics::serve(Arc::clone(&proxy.metrics), socket, accepting.clone()));
-        }
-    }
-    Ok(accepting)
+    let (proxy, stop) = (Arc::clone(proxy), stop.child_token());
+    let task = match listener {
+        Listener::Inbound(settings) => tokio::spawn(inbound::serve(proxy, socket, settings.clone(), stop.clone())),
+        Listener::Upstream(settings) => tokio::spawn(outbound::serve(proxy, socket, settings.clone(), stop.clone())),
+        Listener::Gateway(_) => tokio::spawn(gateway::serve(proxy, socket, stop.clone())),
+        Listener::Metrics(_) => tokio::spawn(metrics::serve(Arc::clone(&proxy.metrics), socket, stop.clone())),
+    };
+    Ok(RunningListener { stop, task })
 }

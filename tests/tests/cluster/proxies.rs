@@ -5,8 +5,8 @@ use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use serde_json::json;
-use tests::proxies::{RunningProxy, connect, echo_at, register, talk};
-use tests::{Agent, Program, eventually};
+use tests::proxies::{RunningProxy, connect, echo_at, http_at, register, talk};
+use tests::{Agent, Program, eventually, http};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -54,6 +54,23 @@ fn an_intention_closes_the_connections_that_it_denies_and_no_others() {
 
     set_intention(&agent, "allow");
     eventually("web reaches db again", PATIENCE, || connect(address.port(9001)));
+}
+
+#[test]
+fn a_changed_listener_keeps_its_port() {
+    let (agent, _proxies) = mesh();
+    let address = agent.address();
+    let open = eventually("web reaches db", PATIENCE, || connect(address.port(9001)));
+    for (port, name) in [(5001, "second"), (5002, "third"), (5003, "fourth")] {
+        http_at(address.port(port), name);
+        register(&agent, "db", port, 21000, &[]);
+        eventually("web reaches the new port of db", PATIENCE, || {
+            // The first service never ends its response.
+            let text = http::request_within(Duration::from_secs(2), address.port(9001), "GET", "/", b"")?.text();
+            if text.starts_with(name) { Ok(()) } else { Err(text) }
+        });
+    }
+    talk(&open, "still here").expect("a connection of the first listener stays open");
 }
 
 #[test]
