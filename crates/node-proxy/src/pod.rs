@@ -11,20 +11,21 @@ use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::NodeProxy;
 use crate::limits::{CONNECT_TIMEOUT, FAILURES_LOGGED, INBOUND_LINGER, OUTBOUND_PORT};
 use crate::pods::{Pod, port_of};
 
 /// Serves a pod until `stop` is cancelled, then removes its redirection. Open connections continue. `joining` is dropped when the pod
-/// is served or was tried once.
+/// is served or was tried once, and `left` when the redirection is removed.
 pub(crate) async fn serve(
     node: Arc<NodeProxy>,
     uid: String,
     pod: Arc<RwLock<Pod>>,
     joining: Option<mpsc::Sender<()>>,
     stop: CancellationToken,
+    left: DropGuard,
 ) {
     let Some(listeners) = stop.run_until_cancelled(join(&node, &uid, joining)).await else {
         // The helper may know the network namespace, which may exist no longer.
@@ -56,6 +57,7 @@ pub(crate) async fn serve(
         }
         served.node.joined.send_if_modified(|joined| joined.remove(&served.uid));
         end_outgoing.cancel();
+        drop(left);
         // Other nodes may not know yet that the pod has left the mesh.
         sleep(INBOUND_LINGER).await;
         end_incoming.cancel();

@@ -5,7 +5,6 @@ use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use tokio::sync::{Notify, mpsc};
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -26,6 +25,8 @@ pub(crate) struct Serving {
 
 struct State {
     served: BTreeMap<String, Served>,
+    /// Pods that are no longer served, with a token that is cancelled when their redirection is removed.
+    leaving: BTreeMap<String, CancellationToken>,
     /// Pods whose start waits for this proxy, and whether the helper knows their network namespace already.
     starting: BTreeMap<String, bool>,
     /// The first pods have copies until each has been tried once.
@@ -36,7 +37,16 @@ struct State {
 struct Served {
     pod: Arc<RwLock<Pod>>,
     stop: CancellationToken,
-    task: JoinHandle<()>,
+    /// Cancelled when the redirection is removed.
+    left: CancellationToken,
+}
+
+impl Served {
+    /// Stops serving the pod. Returns a token that is cancelled when its redirection is removed.
+    fn leave(&self) -> CancellationToken {
+        self.stop.cancel();
+        self.left.clone()
+    }
 }
 
 impl Serving {
@@ -50,7 +60,12 @@ impl Serving {
             joined.recv().await;
             ready.notify_one();
         });
-        let state = State { served: BTreeMap::new(), starting: BTreeMap::new(), joining: Some(joining) };
+        let state = State {
+            served: BTreeMap::new(),
+            leaving: BTreeMap::new(),
+            starting: BTreeMap::new(),
+            joining: Some(joining),
+        };
         Self { node, name: name.to_owned(), stop, tasks, state: Mutex::new(state) }
     }
 
@@ -61,13 +76,14 @@ impl Serving {
     /// Starts and stops serving pods after a change.
     pub(crate) fn update(&self) {
         let pods = self.node.pods();
-        let State { served, starting, joining } = &mut *self.state();
+        let State { served, leaving, starting, joining } = &mut *self.state();
+        leaving.retain(|_, left| !left.is_cancelled());
         served.retain(|uid, served| {
             let mut pod = served.pod.write().unwrap_or_else(PoisonError::into_inner);
             let next = pods.all.get(uid).filter(|next| next.node == self.name && pod.continues_as(next));
             match next {
                 Some(next) => pod.clone_from(next),
-                None => served.stop.cancel(),
+                None => drop(leaving.insert(uid.clone(), served.leave())),
             }
             next.is_some()
         });
@@ -75,9 +91,24 @@ impl Serving {
             let has_network = starting.get(uid).copied().unwrap_or(pod.address.is_some());
             if has_network && !served.contains_key(uid) {
                 let (pod, stop) = (Arc::new(RwLock::new(pod.clone())), self.stop.child_token());
-                let serve =
-                    pod::serve(Arc::clone(&self.node), uid.clone(), Arc::clone(&pod), joining.clone(), stop.clone());
-                served.insert(uid.clone(), Served { pod, stop, task: self.tasks.spawn(serve) });
+                let (node, left) = (Arc::clone(&self.node), CancellationToken::new());
+                let serve = pod::serve(
+                    node,
+                    uid.clone(),
+                    Arc::clone(&pod),
+                    joining.clone(),
+                    stop.clone(),
+                    left.clone().drop_guard(),
+                );
+                let former = leaving.remove(uid);
+                self.tasks.spawn(async move {
+                    // Until then, the helper would redirect the former network namespace of the pod.
+                    if let Some(left) = former {
+                        left.cancelled().await;
+                    }
+                    serve.await;
+                });
+                served.insert(uid.clone(), Served { pod, stop, left });
             }
         }
         // Envoy in the pod serves the others.
@@ -98,12 +129,11 @@ impl Serving {
         let former = {
             let mut state = self.state();
             state.starting.insert(uid.to_owned(), false);
-            state.served.remove(uid)
+            state.served.remove(uid).map(|served| served.leave()).or_else(|| state.leaving.remove(uid))
         };
-        if let Some(former) = former {
+        if let Some(left) = former {
             // The pod has lost its former network namespace.
-            former.stop.cancel();
-            let _ = former.task.await;
+            left.cancelled().await;
         }
         let entered = self.node.sockets.enter(uid, namespace).await;
         self.state().starting.insert(uid.to_owned(), entered.is_ok());
