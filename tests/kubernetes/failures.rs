@@ -30,7 +30,8 @@ pub fn leader_deleted(environment: &Environment) -> Result<()> {
 pub fn leader_killed(environment: &Environment) -> Result<()> {
     let leader = leader(environment)?;
     let (report, again) = disturb(environment, std::slice::from_ref(&leader), || {
-        kill(process(&[&format!("-node={leader}")])?, Signal::SIGKILL).context("cannot kill the leader")?;
+        kill(process(environment, &[&format!("-node={leader}")])?, Signal::SIGKILL)
+            .context("cannot kill the leader")?;
         environment.kubectl.run(&["delete", "pod", &leader, "--force", "--grace-period=0", "--wait=false"]).map(|_| ())
     })?;
     note(environment, "leader SIGKILLed, pod deleted by force", &report, again);
@@ -112,13 +113,17 @@ pub fn names(environment: &Environment) -> Result<Vec<String>> {
     Ok(server_pods(environment)?.iter().map(|pod| text(pod, "/metadata/name")).collect())
 }
 
-/// Returns the process ID of a program with these arguments.
-pub fn process(wanted: &[&str]) -> Result<Pid> {
+/// Returns the process ID of a program with these arguments in a pod of the test cluster. The cluster of `cargo xtask up`
+/// has processes with the same arguments.
+pub fn process(environment: &Environment, wanted: &[&str]) -> Result<Pid> {
+    // The cgroup of each node is named like its network namespace, which ends in the number of the node.
+    let nodes = environment.node_namespace.trim_end_matches(char::is_numeric);
     for entry in std::fs::read_dir("/proc")?.flatten() {
         let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
         let Ok(arguments) = std::fs::read(entry.path().join("cmdline")) else { continue };
         let has = |wanted: &&str| arguments.split(|byte| *byte == 0).any(|argument| argument == wanted.as_bytes());
-        if wanted.iter().all(has) {
+        let cgroup = || std::fs::read_to_string(entry.path().join("cgroup")).unwrap_or_default();
+        if wanted.iter().all(has) && cgroup().contains(nodes) {
             return Ok(Pid::from_raw(pid));
         }
     }

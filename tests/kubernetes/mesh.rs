@@ -216,7 +216,7 @@ fn first_calls(environment: &Environment) -> Result<()> {
         let proxies = kubectl.list(&["pods", "-l", "app.kubernetes.io/component=mesh"])?;
         Ok((proxies.iter().filter(|proxy| text(proxy, "/spec/nodeName") == node).count() == 1).then_some(()))
     })?;
-    let proxy = process(&["node-proxy", &format!("-node={node}")])?;
+    let proxy = process(environment, &["node-proxy", &format!("-node={node}")])?;
     kill(proxy, Signal::SIGSTOP)?;
     let outcome = ["default", NAMESPACE]
         .iter()
