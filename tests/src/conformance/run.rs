@@ -92,27 +92,27 @@ fn run_file(program: &Program, file: &Path, update: bool) -> (usize, Vec<String>
         client
     });
     let agent = client.as_ref().unwrap_or(&server);
-    let mut story = Story { agent, server: &server, names: Names::default(), variables: HashMap::new() };
-    story.variables.insert("ip", agent.address().to_string());
+    let mut runner = Runner { agent, server: &server, names: Names::default(), variables: HashMap::new() };
+    runner.variables.insert("ip", agent.address().to_string());
     let mut failures = Vec::new();
     for case in &mut script.cases {
-        let told = story.tell(case);
+        let result = runner.run(case);
         let wanted = match &case.ours {
             Some((_, ours)) if !program.is_oracle => ours,
             _ => &case.expected,
         };
-        if let Some(why) = told.late.filter(|_| !update) {
+        if let Some(why) = result.late.filter(|_| !update) {
             failures.push(format!("{}:{}: {} {}: {why}", file.display(), case.line, case.send.method, case.send.path));
         }
-        if told.answer == *wanted {
+        if result.answer == *wanted {
             continue;
         }
         if !update {
-            failures.push(difference(file, case, wanted, &told.answer));
+            failures.push(difference(file, case, wanted, &result.answer));
         } else if program.is_oracle {
-            case.expected = told.answer;
+            case.expected = result.answer;
         } else if let Some((_, ours)) = &mut case.ours {
-            *ours = told.answer;
+            *ours = result.answer;
         }
     }
     let count = script.cases.len();
@@ -135,7 +135,7 @@ fn wait_until_registered(server: &Agent, name: &str) {
     });
 }
 
-struct Story<'a> {
+struct Runner<'a> {
     /// The agent that receives the requests.
     agent: &'a Agent,
     server: &'a Agent,
@@ -144,14 +144,14 @@ struct Story<'a> {
     variables: HashMap<&'static str, String>,
 }
 
-struct Told {
+struct CaseResult {
     answer: Expected,
     /// Error message if the duration was out of range.
     late: Option<String>,
 }
 
-impl Story<'_> {
-    fn tell(&mut self, case: &Case) -> Told {
+impl Runner<'_> {
+    fn run(&mut self, case: &Case) -> CaseResult {
         let ip = self.server.address().to_string();
         let address = self.agent.address().port(8500);
         let start = Instant::now();
@@ -182,7 +182,7 @@ impl Story<'_> {
             }
             Err(outcome) => Expected { outcome, ..Expected::default() },
         };
-        Told { answer, late }
+        CaseResult { answer, late }
     }
 
     fn remember(&mut self, response: &Response) {
