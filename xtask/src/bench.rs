@@ -44,7 +44,9 @@ pub fn run(arguments: &[String]) -> Result<()> {
     let (oracle, etcd) = (tools::oracle()?, tools::cache()?.join("bin/etcd-v3.7.3/etcd"));
     go::build(&tools::root().join("bench/tools/etcd"), "go.etcd.io/etcd/server/v3", &[go::OPTIMIZED], &etcd)?;
     println!("building optimized programs");
-    let built = image::build_static("dist", &["--package=agent", "--package=bench", "--bin=consul", "--bin=bench"])?;
+    let concord = image::build_agent()?;
+    // With the agent's package, Cargo selects the same features and reuses its libraries.
+    let built = image::build_static("build", "dist", ["--package=agent", "--package=bench", "--bin=bench"])?;
     let keep = !arguments.iter().any(|argument| argument.starts_with(PARTIAL) || argument.starts_with("--out="));
     let results = tools::root().join("bench/results");
     let envoy = mesh::envoy(&Log::create("bench")?)?;
@@ -52,7 +54,7 @@ pub fn run(arguments: &[String]) -> Result<()> {
     suite
         .current_dir(tools::target_dir())
         .env("CONCORD_ENVOY", envoy)
-        .arg(format!("--concord={}", built.join("consul").display()))
+        .arg(format!("--concord={}", concord.display()))
         .arg(format!("--consul={}", oracle.display()))
         .arg(format!("--etcd={}", etcd.display()))
         .arg("--unbound=/usr/sbin/unbound")

@@ -1,5 +1,6 @@
 //! `cargo xtask image`: builds an image with both programs, linked statically.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -9,14 +10,11 @@ use crate::kubernetes::images::{bake, bake_programs, make_folders};
 use crate::progress::{long_step, step};
 use crate::shell::{command, run};
 use crate::stage::Log;
-use crate::tools;
+use crate::{link_order, tools};
 
 /// Repository of the image; the tag is the version of the workspace.
 pub const REPOSITORY: &str = "concord";
 const PROGRAMS: [&str; 2] = ["consul", "consul-operator"];
-
-/// Package and build profile of each program in [`PROGRAMS`].
-const BUILDS: [(&str, &str); 2] = [("agent", "dist"), ("operator", "small")];
 
 /// Returns the name of the image: `concord:<version>`.
 pub fn name() -> String {
@@ -143,22 +141,30 @@ fn megabytes(bytes: u64) -> String {
 
 /// Builds both programs with static linking and copies them to `dist/`.
 fn dist() -> Result<()> {
-    make_folders(&dist_folder())?;
-    for (program, (package, profile)) in PROGRAMS.into_iter().zip(BUILDS) {
-        let built = step(&format!("{program} (static)"), || build_static(profile, &["--package", package, "--bins"]))?;
-        let from = built.join(program);
-        std::fs::copy(&from, dist_folder().join(program)).with_context(|| format!("cannot copy {}", from.display()))?;
-    }
+    build_agent()?;
+    let built = step("consul-operator (static)", || build_static("build", "small", ["--package=operator", "--bins"]))?;
+    std::fs::copy(built.join("consul-operator"), dist_folder().join("consul-operator"))?;
     Ok(())
 }
 
-/// Builds the programs that the Cargo arguments select, linked like those that are shipped. Returns their directory.
-pub fn build_static(profile: &str, selection: &[&str]) -> Result<PathBuf> {
+/// Builds `dist/consul`, the program that is shipped and measured. Returns its path.
+pub fn build_agent() -> Result<PathBuf> {
+    make_folders(&dist_folder())?;
+    let arguments =
+        ["--package=agent", "--bin=consul", "--"].map(str::to_owned).into_iter().chain(link_order::compiler_flags());
+    let built = long_step("consul (static)", 20, || build_static("rustc", "dist", arguments))?;
+    let program = dist_folder().join("consul");
+    long_step("order the functions of consul", 1, || link_order::relink(&built.join("consul"), &program))?;
+    Ok(program)
+}
+
+/// Runs a Cargo command with static linking. Returns the directory of the programs.
+pub fn build_static(verb: &str, profile: &str, arguments: impl IntoIterator<Item: AsRef<OsStr>>) -> Result<PathBuf> {
     let target = host()?;
     let mut cargo = tools::cargo();
     // With `--target`, the flags apply to the programs but not to build scripts and macros, which cannot be static.
-    cargo.args(["build", "--profile", profile, "--target", &target]).env("RUSTFLAGS", flags()?);
-    run(cargo.args(selection))?;
+    cargo.args([verb, "--profile", profile, "--target", &target]).env("RUSTFLAGS", flags()?);
+    run(cargo.args(arguments))?;
     Ok(tools::target_dir().join(target).join(profile))
 }
 

@@ -13,6 +13,7 @@ mod image;
 mod instructions;
 mod kind;
 mod kubernetes;
+mod link_order;
 mod mesh;
 mod operator;
 mod parallel;
