@@ -17,7 +17,7 @@ pub const SAMPLE_BYTES: usize = 512 << 10;
 const SHIFT: usize = 8;
 /// Alignment of the system allocator.
 const ALIGN: usize = 16;
-/// Value that disables sampling while a thread accesses the samples.
+/// Value that disables sampling on a thread.
 const NEVER: isize = isize::MAX;
 
 thread_local! {
@@ -35,6 +35,11 @@ static BLOCKS: Mutex<BTreeMap<usize, Block>> = Mutex::new(BTreeMap::new());
 
 /// System allocator with sampling.
 pub struct SamplingAllocator;
+
+/// Stops sampling on this thread. Commands that serve no profiles save a megabyte of tables for reading stacks.
+pub fn exclude_this_thread() {
+    LEFT.set(NEVER);
+}
 
 /// Counts allocated bytes. Returns whether to sample this allocation.
 #[inline]
