@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use client::Client;
+use nix::sys::resource::Resource::RLIMIT_NOFILE;
+use nix::sys::resource::{getrlimit, setrlimit};
 use proxy::registration::{SelfRegistration, settings_of, sidecar_of};
 use proxy::{Inbound, Settings, Upstream, UpstreamKind};
 use telemetry::log;
@@ -87,6 +89,10 @@ pub(super) fn start(parsed: &Parsed, run: impl AsyncFnOnce(CancellationToken) ->
     let level = parsed.text("log-level").unwrap_or("INFO").to_owned();
     log::start(log::Settings { level, json: parsed.is_set("log-json"), ..log::Settings::default() })
         .map_err(|error| Failure::new(format!("{error:#}")))?;
+    // Each connection needs two descriptors, and the usual soft limit is 1,024.
+    if let Err(error) = getrlimit(RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(RLIMIT_NOFILE, hard, hard)) {
+        tracing::warn!(target: "agent::proxy", %error, "cannot raise the limit of open files");
+    }
     let workers = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)
