@@ -24,7 +24,7 @@ use crate::Shared;
 const WAIT: Duration = Duration::from_secs(60);
 
 /// A new document; `None` if an input cannot be read.
-pub(crate) type Change = (InputKey, Option<Bytes>);
+pub(crate) type Change = (Arc<InputKey>, Option<Bytes>);
 
 /// Inputs that streams follow. Streams with the same service and token share them.
 #[derive(Default)]
@@ -43,7 +43,11 @@ impl FollowedInputs {
         }
         let state = Arc::default();
         let query = InputQuery { shared: Arc::clone(shared), source: source.clone(), state: Arc::clone(&state) };
-        let input = Arc::new(Input { state, _query: AbortOnDropHandle::new(tokio::spawn(query.run())) });
+        let input = Arc::new(Input {
+            key: Arc::new(source.key.clone()),
+            state,
+            _query: AbortOnDropHandle::new(tokio::spawn(query.run())),
+        });
         inputs.retain(|_, input| input.strong_count() > 0);
         inputs.insert(source.clone(), Arc::downgrade(&input));
         input
@@ -70,6 +74,8 @@ struct Source {
 
 /// An input that at least one stream follows.
 struct Input {
+    /// Key that all streams share.
+    key: Arc<InputKey>,
     state: Arc<Mutex<InputState>>,
     _query: AbortOnDropHandle<()>,
 }
@@ -115,7 +121,7 @@ pub(crate) struct Followers {
     service: Arc<str>,
     token: Token,
     /// Inputs with the version that the stream has seen.
-    inputs: BTreeMap<InputKey, (Arc<Input>, u64)>,
+    inputs: BTreeMap<Arc<InputKey>, (Arc<Input>, u64)>,
     changed: Arc<Notify>,
 }
 
@@ -129,12 +135,12 @@ impl Followers {
         self.inputs.retain(|key, _| wanted.contains(key));
         for key in wanted {
             if !self.inputs.contains_key(&key) {
-                let source = Source { service: Arc::clone(&self.service), token: self.token.clone(), key: key.clone() };
+                let source = Source { service: Arc::clone(&self.service), token: self.token.clone(), key };
                 let input = self.shared.inputs.get(&self.shared, &source);
                 input.state().notify(&self.changed);
                 // Another stream may have read it already.
                 self.changed.notify_one();
-                self.inputs.insert(key, (input, 0));
+                self.inputs.insert(Arc::clone(&input.key), (input, 0));
             }
         }
     }
@@ -152,7 +158,7 @@ impl Followers {
 }
 
 /// Returns the document of an input if its version is new.
-fn changed((key, (input, seen)): (&InputKey, &mut (Arc<Input>, u64))) -> Option<Change> {
+fn changed((key, (input, seen)): (&Arc<InputKey>, &mut (Arc<Input>, u64))) -> Option<Change> {
     let state = input.state();
     let is_new = state.version != *seen;
     *seen = state.version;

@@ -1,6 +1,7 @@
 //! The inputs of a proxy's configuration. Many proxies share them, and each can be followed with a blocking query.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use model::{EntryKind, Json};
@@ -113,14 +114,15 @@ pub struct ChainKey {
     pub mesh_gateway: String,
 }
 
-/// The inputs that are known. A clone shares the documents.
+/// The inputs that are known. A clone shares the keys and documents.
 #[derive(Clone, Debug, Default)]
-pub struct Inputs(BTreeMap<InputKey, Option<Bytes>>);
+pub struct Inputs(BTreeMap<Arc<InputKey>, Option<Bytes>>);
 
 impl Inputs {
     /// Stores the current JSON of an input; `None` if it cannot be read. That never replaces a known document. Returns
     /// whether anything has changed.
-    pub fn set(&mut self, key: InputKey, document: Option<Bytes>) -> bool {
+    pub fn set(&mut self, key: impl Into<Arc<InputKey>>, document: Option<Bytes>) -> bool {
+        let key = key.into();
         let known = self.0.get(&key);
         let is_new = known.is_none_or(|known| document.is_some() && *known != document);
         if is_new {

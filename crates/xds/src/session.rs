@@ -32,7 +32,8 @@ pub struct Rejection {
 /// State of a stream.
 #[derive(Debug, Default)]
 pub struct Session {
-    subscriptions: BTreeMap<Kind, Subscription>,
+    /// Boxed, because the map reserves room for eleven values.
+    subscriptions: BTreeMap<Kind, Box<Subscription>>,
     responses: u64,
 }
 
