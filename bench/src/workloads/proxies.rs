@@ -26,6 +26,8 @@ const SERVICES: usize = 100;
 const FILTER: &str = "intentions-tcp";
 /// Number of proxies that connect at the same time.
 const CONNECTING_MAX: usize = 64;
+/// Timeout for the registrations to reach the catalog.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(180);
 /// Interval at which a follower is asked for its last heartbeat.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -45,6 +47,7 @@ pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
         ("/v1/agent/service/register".to_owned(), body.to_string().into_bytes())
     })
     .await?;
+    wait_for_catalog(&mut control).await?;
     let term = raft_statistic(&mut control, "term").await?;
     let before = server.memory_mb()?;
     let started = Instant::now();
@@ -90,6 +93,22 @@ pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
         Metric::new(format!("{name}: CPU time for an intention"), Unit::Seconds, cpu),
         Metric::new(format!("{name}: longest time between heartbeats"), Unit::Ms, heartbeat_gap),
     ])
+}
+
+/// Waits until all proxies are in the catalog, whose memory must not count as that of the streams.
+async fn wait_for_catalog(control: &mut Connection) -> Result<()> {
+    let deadline = Instant::now() + SYNC_TIMEOUT;
+    loop {
+        // The list of instances would be large enough to change the measured memory.
+        let usage = control.request("GET", "/v1/operator/usage", b"").await?;
+        let usage: serde_json::Value = serde_json::from_slice(&usage.body)?;
+        let count = &usage["Usage"]["dc1"]["ConnectServiceInstances"]["connect-proxy"];
+        if *count == PROXIES {
+            return Ok(());
+        }
+        ensure!(Instant::now() < deadline, "only {count} proxies are in the catalog");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
 }
 
 async fn this_agent(control: &mut Connection) -> Result<serde_json::Value> {
