@@ -82,6 +82,8 @@ impl Cluster {
             format!("-bind={address}"),
             format!("-client={address}"),
             "-grpc-port=8502".to_owned(),
+            // Consul 1.8 has no service mesh by default.
+            "-hcl=connect { enabled = true }".to_owned(),
             "-hcl=performance { raft_multiplier = 1 }".to_owned(),
             "-hcl=limits { http_max_conns_per_client = 15000 }".to_owned(),
         ]
