@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use config::{Config, Format, Loaded, Settings, Source};
+use config::{Config, Format, Loaded, MergedValues, Source};
 use http_api::control::{ControlHandle, ControlRequest, ReceivedSignal, Signals};
 use telemetry::log;
 use tokio::sync::mpsc;
@@ -62,9 +62,9 @@ pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<StopMo
         }
     };
     let (control, queue) = ControlHandle::channel();
-    let (shown, mut settings) = (loaded.debug_config(), loaded.settings);
+    let (debug_config, mut settings) = (loaded.debug_config(), loaded.settings);
     let config = Arc::new(loaded.config);
-    let mut parts = start::start(config.clone(), shown, control, issued).await?;
+    let mut parts = start::start(config.clone(), debug_config, control, issued).await?;
     let _pid_file = config.pid_file.as_deref().map(PidFile::write).transpose()?;
     tracing::info!(target: "agent::agent", "Consul agent running!");
     let reread = || read_again(&received);
@@ -81,10 +81,10 @@ pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<StopMo
             ending = StopMode::Stop;
         }
     }
-    let (_, answer) = result?;
-    if let Some(answer) = answer {
+    let (_, response) = result?;
+    if let Some(response) = response {
         // The caller may have disconnected.
-        let _ = answer.send(());
+        let _ = response.send(());
     }
     parts.stop().await;
     Ok(ending)
@@ -128,17 +128,17 @@ async fn request_auto_config(
     Ok((again, issued, received))
 }
 
-type Answer = Option<tokio::sync::oneshot::Sender<()>>;
+type Acknowledgment = Option<tokio::sync::oneshot::Sender<()>>;
 
 /// Handles control requests and signals until the agent must stop.
 async fn run_until_stopped(
     parts: &mut RunningAgent,
     config: &Config,
-    settings: &mut Settings,
+    settings: &mut MergedValues,
     read_again: ConfigLoader<'_>,
     signals: &mut Signals,
     mut queue: mpsc::Receiver<ControlRequest>,
-) -> anyhow::Result<(StopMode, Answer)> {
+) -> anyhow::Result<(StopMode, Acknowledgment)> {
     let mut files = tokio::time::interval(FILES_INTERVAL);
     let joined = parts.joined.clone();
     files.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -151,10 +151,10 @@ async fn run_until_stopped(
                 }
             }
             order = queue.recv() => match order {
-                Some(ControlRequest::Leave(answer)) => return Ok((StopMode::Leave, Some(answer))),
-                Some(ControlRequest::Reload(answer)) => {
+                Some(ControlRequest::Leave(response)) => return Ok((StopMode::Leave, Some(response))),
+                Some(ControlRequest::Reload(response)) => {
                     // The caller may have disconnected.
-                    let _ = answer.send(reload(parts, settings, read_again).await);
+                    let _ = response.send(reload(parts, settings, read_again).await);
                 }
                 None => return Ok((StopMode::Stop, None)),
             },
@@ -202,14 +202,14 @@ async fn end(parts: &RunningAgent, config: &Config, ending: StopMode) {
     }
 }
 
-async fn reload_and_report(parts: &RunningAgent, settings: &mut Settings, read_again: ConfigLoader<'_>) {
+async fn reload_and_report(parts: &RunningAgent, settings: &mut MergedValues, read_again: ConfigLoader<'_>) {
     if let Err(error) = reload(parts, settings, read_again).await {
         tracing::error!(target: "agent::agent", %error, "Failed to reload; keeping the previous configuration");
     }
 }
 
 /// Reloads the configuration and notifies the service manager at the start and the end.
-async fn reload(parts: &RunningAgent, settings: &mut Settings, read_again: ConfigLoader<'_>) -> Result<(), String> {
+async fn reload(parts: &RunningAgent, settings: &mut MergedValues, read_again: ConfigLoader<'_>) -> Result<(), String> {
     parts.notifier.reloading();
     let reloaded = use_new_settings(parts, settings, read_again).await;
     parts.notifier.reloaded();
@@ -220,7 +220,7 @@ async fn reload(parts: &RunningAgent, settings: &mut Settings, read_again: Confi
 /// require a restart.
 async fn use_new_settings(
     parts: &RunningAgent,
-    settings: &mut Settings,
+    settings: &mut MergedValues,
     read_again: ConfigLoader<'_>,
 ) -> Result<(), String> {
     let Loaded { config, warnings, settings: new } = read_again()?;

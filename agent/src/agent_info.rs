@@ -10,7 +10,7 @@ use http_api::AgentContext;
 use http_api::agent::{Identity, StatGroups};
 use http_api::control::ControlHandle;
 use local::events::Events;
-use local::{LocalAgent, Settings};
+use local::{LocalAgent, LocalSettings};
 use model::version::CONSUL_API_VERSION;
 use model::{Json, Node, NodeId, NodeName, TextMap, format_duration};
 use raft::node::RaftNode;
@@ -23,7 +23,7 @@ use serf::join::Resolver;
 const WAN_PORT: u16 = 8302;
 
 /// Returns the settings for local registrations.
-pub(crate) fn local_settings(config: &Config, id: &NodeId, tokens: Arc<Tokens>) -> Settings {
+pub(crate) fn local_settings(config: &Config, id: &NodeId, tokens: Arc<Tokens>) -> LocalSettings {
     let (lan, wan) = (config.advertise_addr.to_string(), config.advertise_addr_wan.to_string());
     let family = |address: &IpAddr| if address.is_ipv4() { "ipv4" } else { "ipv6" };
     let mut tagged_addresses: TextMap =
@@ -37,7 +37,7 @@ pub(crate) fn local_settings(config: &Config, id: &NodeId, tokens: Arc<Tokens>) 
     let mut meta = config.node_meta.clone();
     meta.insert("consul-network-segment".to_owned(), String::new());
     meta.insert("consul-version".to_owned(), CONSUL_API_VERSION.to_owned());
-    Settings {
+    LocalSettings {
         node: Node {
             id: id.clone(),
             node: NodeName::new(&config.node_name),
@@ -81,7 +81,7 @@ pub(crate) struct Handles<'a> {
 }
 
 /// Returns the context of the `/v1/agent` endpoints.
-pub(crate) fn context(config: &Config, shown: Json, handles: Handles<'_>) -> Arc<AgentContext> {
+pub(crate) fn context(config: &Config, rendered: Json, handles: Handles<'_>) -> Arc<AgentContext> {
     let Handles { local, lan, wan, events, raft, control } = handles;
     let (raft, members) = (raft.cloned(), lan.clone());
     Arc::new(AgentContext {
@@ -99,7 +99,7 @@ pub(crate) fn context(config: &Config, shown: Json, handles: Handles<'_>) -> Arc
             server: config.server,
             xds_port: config.xds.addrs.first().map_or(-1, |address| address.port().into()),
         },
-        debug_config: debug_config(config, shown, &local.node().id),
+        debug_config: debug_config(config, rendered, &local.node().id),
         more_stats: Box::new(move || more_stats(raft.as_ref(), &members)),
     })
 }
@@ -128,13 +128,13 @@ fn more_stats(raft: Option<&RaftNode>, lan: &Pool) -> StatGroups {
 }
 
 /// Adds values that only a running agent knows to the effective configuration.
-fn debug_config(config: &Config, mut shown: Json, id: &NodeId) -> Json {
-    shown["NodeID"] = json!(id);
-    shown["Version"] = CONSUL_API_VERSION.into();
-    shown["VersionPrerelease"] = "".into();
-    shown["Revision"] = "".into();
+fn debug_config(config: &Config, mut debug_config: Json, id: &NodeId) -> Json {
+    debug_config["NodeID"] = json!(id);
+    debug_config["Version"] = CONSUL_API_VERSION.into();
+    debug_config["VersionPrerelease"] = "".into();
+    debug_config["Revision"] = "".into();
     for (name, time) in raft_times(config.performance.raft_multiplier) {
-        shown[name] = format_duration(time).into();
+        debug_config[name] = format_duration(time).into();
     }
-    shown
+    debug_config
 }

@@ -16,7 +16,7 @@ use rand::Rng as _;
 use rand::seq::SliceRandom as _;
 use rpc::auto_config::{AutoConfigRequest, AutoConfigResponse, TrustInfo};
 use rpc::connection::Connection;
-use rpc::frame::{HandshakeRequest, Lane};
+use rpc::frame::{ConnectionKind, HandshakeRequest};
 use rpc::limits::CALL_TIMEOUT;
 use rpc::message::{self, Method};
 use rpc::tls::{AgentTls, RuntimeCertificates};
@@ -41,7 +41,9 @@ const LOCALHOST: &str = "localhost";
 /// Result of automatic configuration.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct AutoConfigResult {
-    place: TrustInfo,
+    // Name in existing files.
+    #[serde(rename = "place")]
+    trust: TrustInfo,
     certificate: IssuedCertificate,
     /// Settings in the form of a configuration file; null if the agent used a token instead of a JWT.
     pub settings: Json,
@@ -56,7 +58,7 @@ impl AutoConfigResult {
         let chain = CertificateDer::pem_slice_iter(self.certificate.cert_pem.as_bytes()).collect::<Result<Vec<_>, _>>();
         let key = PrivateKeyDer::from_pem_slice(self.certificate.private_key_pem.as_bytes());
         let identity = (chain.context("the certificate of the servers")?, key.context("the key of the certificate")?);
-        let of_servers = self.place.authorities.iter().map(|der| CertificateDer::from(der.clone())).collect();
+        let of_servers = self.trust.authorities.iter().map(|der| CertificateDer::from(der.clone())).collect();
         Ok(RuntimeCertificates { identity: Some(identity), of_servers, ..RuntimeCertificates::default() })
     }
 
@@ -85,14 +87,14 @@ struct AutoConfigClient<'a> {
 /// Fails when no servers are configured.
 pub async fn request_auto_config(config: &Config, tls: &AgentTls, token: Token) -> Result<Option<AutoConfigResult>> {
     let Some(by) = &config.auto_config.by else { return Ok(None) };
-    let kept =
+    let stored =
         config.data_dir.as_ref().filter(|_| matches!(by, AutoConfigMethod::Jwt { .. })).map(|dir| dir.join(FILE));
-    if let Some(issued) = kept.as_deref().and_then(read) {
+    if let Some(issued) = stored.as_deref().and_then(read) {
         return Ok(Some(issued));
     }
-    let guest = AutoConfigClient { config, auto_config: &config.auto_config, tls, token };
-    let issued = guest.request_until_answered(by).await?;
-    if let Some(path) = kept {
+    let client = AutoConfigClient { config, auto_config: &config.auto_config, tls, token };
+    let issued = client.request_until_answered(by).await?;
+    if let Some(path) = stored {
         tokens::write(&path, &issued).with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(Some(issued))
@@ -133,7 +135,7 @@ impl AutoConfigClient<'_> {
                         // The entry can contain the gossip port.
                         address.set_port(port);
                     }
-                    match Box::pin(self.ask(address, by)).await {
+                    match Box::pin(self.request_from(address, by)).await {
                         Ok(issued) => {
                             tracing::info!(target: "agent::introduction", %address, "a server gave a certificate");
                             return Ok(issued);
@@ -150,17 +152,22 @@ impl AutoConfigClient<'_> {
         }
     }
 
-    async fn ask(&self, address: SocketAddr, by: &AutoConfigMethod) -> Result<AutoConfigResult> {
+    async fn request_from(&self, address: SocketAddr, by: &AutoConfigMethod) -> Result<AutoConfigResult> {
         let dial = self.tls.dial_without_client_cert().map_err(anyhow::Error::msg)?;
-        let connection =
-            Connection::open(address, HandshakeRequest { lane: Lane::Introductions, server: None }, dial).await?;
-        let AutoConfigResponse::TrustInfo(place) = plead(&connection, &AutoConfigRequest::TrustInfo).await? else {
+        let connection = Connection::open(
+            address,
+            HandshakeRequest { connection_kind: ConnectionKind::AutoConfig, server: None },
+            dial,
+        )
+        .await?;
+        let AutoConfigResponse::TrustInfo(trust) = send_request(&connection, &AutoConfigRequest::TrustInfo).await?
+        else {
             bail!("unexpected response")
         };
-        let identity = identity(self.config, &place.trust_domain);
+        let identity = identity(self.config, &trust.trust_domain);
         let (names, addresses) = answers_to(self.auto_config);
         let (key, request) = new_request(&identity, &names, &addresses)?;
-        let plea = match by {
+        let auto_config_request = match by {
             AutoConfigMethod::Token => AutoConfigRequest::Certificate { token: self.token.clone(), request },
             AutoConfigMethod::Jwt { token, file, .. } => AutoConfigRequest::Configuration {
                 datacenter: self.config.datacenter.clone(),
@@ -170,13 +177,13 @@ impl AutoConfigClient<'_> {
                 request,
             },
         };
-        let (mut certificate, settings) = match plead(&connection, &plea).await? {
+        let (mut certificate, settings) = match send_request(&connection, &auto_config_request).await? {
             AutoConfigResponse::Certificate(certificate) => (certificate, Json::Null),
             AutoConfigResponse::Configuration(certificate, settings) => (certificate, settings),
             AutoConfigResponse::TrustInfo(_) => bail!("unexpected response"),
         };
         certificate.private_key_pem = key;
-        Ok(AutoConfigResult { place, certificate, settings })
+        Ok(AutoConfigResult { trust, certificate, settings })
     }
 }
 
@@ -191,10 +198,11 @@ fn jwt(token: &Token, file: Option<&Path>) -> Result<Token> {
     }
 }
 
-async fn plead(connection: &Connection, plea: &AutoConfigRequest) -> Result<AutoConfigResponse> {
-    let call = connection.call(Method::Introduce as u8, message::encode(plea));
-    let answer = timeout(CALL_TIMEOUT, call).await.context("it did not answer in time")??;
-    Ok(message::decode::<Result<AutoConfigResponse, RequestError>>(&answer).context("its answer cannot be read")??)
+async fn send_request(connection: &Connection, request: &AutoConfigRequest) -> Result<AutoConfigResponse> {
+    let call = connection.call(Method::AutoConfig as u8, message::encode(request));
+    let response = timeout(CALL_TIMEOUT, call).await.context("it did not answer in time")??;
+    Ok(message::decode::<Result<AutoConfigResponse, RequestError>>(&response)
+        .context("its answer cannot be read")??)
 }
 
 fn identity(config: &Config, trust_domain: &str) -> Identity {
@@ -241,9 +249,10 @@ pub async fn renew_certificate(
                 sleep(pause).await;
                 pause = (pause * 2).min(RETRY_MAX);
                 let has_ended = issued.signed().is_ok_and(|signed| signed.ends <= SystemTime::now());
-                if has_ended && let Ok(Some(anew)) = Box::pin(request_auto_config(&config, &tls, tokens.agent())).await
+                if has_ended
+                    && let Ok(Some(reissued)) = Box::pin(request_auto_config(&config, &tls, tokens.agent())).await
                 {
-                    issued = anew;
+                    issued = reissued;
                     renew_at = issued.renew_at();
                     take(&config, &tls, &issued);
                 }
@@ -260,8 +269,8 @@ fn take(config: &Config, tls: &AgentTls, issued: &AutoConfigResult) {
             tracing::error!(target: "agent::introduction", "the new certificate is invalid: {error:#}");
         }
     }
-    let is_kept = matches!(config.auto_config.by, Some(AutoConfigMethod::Jwt { .. }));
-    if let Some(dir) = config.data_dir.as_ref().filter(|_| is_kept)
+    let is_persistent = matches!(config.auto_config.by, Some(AutoConfigMethod::Jwt { .. }));
+    if let Some(dir) = config.data_dir.as_ref().filter(|_| is_persistent)
         && let Err(error) = tokens::write(&dir.join(FILE), issued)
     {
         tracing::warn!(
@@ -281,20 +290,20 @@ async fn step(
     due: Duration,
     index: &mut u64,
 ) -> Result<Option<AutoConfigResult>, RequestError> {
-    let mut place = issued.place.clone();
+    let mut trust = issued.trust.clone();
     // The first request returns immediately.
     let wait = if *index == 0 { WAIT } else { due };
     if let Ok(known) = timeout(wait, ca_client::roots(backend, token, *index)).await {
         let known = known?;
         *index = known.index;
-        (place.root, place.trust_domain) = (known.roots.active, known.roots.trust_domain);
-        if place == issued.place && !due.is_zero() {
+        (trust.root, trust.trust_domain) = (known.roots.active, known.roots.trust_domain);
+        if trust == issued.trust && !due.is_zero() {
             return Ok(None);
         }
         sleep(ROTATION_SPREAD.mul_f64(rand::random())).await;
     }
-    let identity = identity(config, &place.trust_domain);
+    let identity = identity(config, &trust.trust_domain);
     let (names, addresses) = answers_to(&config.auto_config);
     let signed = ca_client::sign(backend, token, &identity, (&names, &addresses)).await?;
-    Ok(Some(AutoConfigResult { place, certificate: signed.issued, settings: issued.settings.clone() }))
+    Ok(Some(AutoConfigResult { trust, certificate: signed.issued, settings: issued.settings.clone() }))
 }

@@ -32,7 +32,7 @@ pub fn start(words: &[String], file: Option<Source>) -> ExitCode {
         Err(message) => return failed(&message),
     };
     let words = words.to_vec();
-    let read_again: ReadAgain = Arc::new(move |told| parse_with(&words, told, file.as_ref()));
+    let read_again: ReadAgain = Arc::new(move |from_servers| parse_with(&words, from_servers, file.as_ref()));
     let code = match prepare(loaded) {
         Ok((loaded, runtime)) => run(&runtime, loaded, read_again),
         Err(error) => failed(&format!("==> {error:#}")),
@@ -94,7 +94,7 @@ fn prepare(mut loaded: Loaded) -> Result<(Loaded, Runtime)> {
 }
 
 /// Opens the log destinations.
-fn log_settings(config: &Config) -> Result<log::Settings> {
+fn log_settings(config: &Config) -> Result<log::LogSettings> {
     let open = |path: &Path| {
         let settings = FileSettings {
             path: path.to_owned(),
@@ -104,7 +104,7 @@ fn log_settings(config: &Config) -> Result<log::Settings> {
         };
         RotatingFile::open(settings).with_context(|| format!("cannot open the log file {}", path.display()))
     };
-    Ok(log::Settings {
+    Ok(log::LogSettings {
         level: config.log_level.as_str().to_owned(),
         json: config.log_json,
         file: config.log_file.as_deref().map(open).transpose()?,
@@ -182,13 +182,13 @@ mod tests {
 
     #[test]
     fn identity_and_log_file_are_made() {
-        let folder = tempfile::tempdir().unwrap();
-        let data = folder.path().join("a/b");
-        let line = format!("-bind=127.0.0.1 -data-dir={} -log-file={}/", data.display(), folder.path().display());
+        let dir = tempfile::tempdir().unwrap();
+        let data = dir.path().join("a/b");
+        let line = format!("-bind=127.0.0.1 -data-dir={} -log-file={}/", data.display(), dir.path().display());
         let (Loaded { config, .. }, _runtime) = prepare(loaded(&line)).unwrap();
         assert_eq!(fs::read_to_string(data.join("node-id")).unwrap().trim(), config.node_id.unwrap());
         let mut names =
-            fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+            fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
         assert!(names.any(|name| name.starts_with("consul-")));
     }
 

@@ -68,17 +68,17 @@ pub enum DataDirError {
 /// Fails when the layout is newer than this program supports or the file cannot be accessed.
 pub fn check_layout(dir: &Path) -> Result<(), DataDirError> {
     let path = dir.join(FILE);
-    let shown = || path.display().to_string();
+    let rendered = || path.display().to_string();
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let layout = Layout { layout: LAYOUT, written_by: CONCORD_VERSION.to_owned() };
-            return write(&path, &layout).map_err(|cause| DataDirError::Io { what: "write", path: shown(), cause });
+            return write(&path, &layout).map_err(|cause| DataDirError::Io { what: "write", path: rendered(), cause });
         }
-        Err(cause) => return Err(DataDirError::Io { what: "read", path: shown(), cause }),
+        Err(cause) => return Err(DataDirError::Io { what: "read", path: rendered(), cause }),
     };
     let layout: Layout = serde_json::from_str(&text)
-        .map_err(|error| DataDirError::Damaged { path: shown(), cause: error.to_string() })?;
+        .map_err(|error| DataDirError::Damaged { path: rendered(), cause: error.to_string() })?;
     if layout.layout > LAYOUT {
         let (dir, by) = (dir.display().to_string(), layout.written_by);
         return Err(DataDirError::Newer { dir, found: layout.layout, by });
@@ -101,26 +101,26 @@ mod tests {
 
     #[test]
     fn the_layout_is_written_once_and_known_again() {
-        let folder = tempfile::tempdir().unwrap();
-        check_layout(folder.path()).unwrap();
-        let written = fs::read_to_string(folder.path().join(FILE)).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        check_layout(dir.path()).unwrap();
+        let written = fs::read_to_string(dir.path().join(FILE)).unwrap();
         assert_eq!(written, format!("{{\"layout\":1,\"written_by\":\"{CONCORD_VERSION}\"}}"));
-        check_layout(folder.path()).unwrap();
-        assert_eq!(fs::read_to_string(folder.path().join(FILE)).unwrap(), written);
+        check_layout(dir.path()).unwrap();
+        assert_eq!(fs::read_to_string(dir.path().join(FILE)).unwrap(), written);
     }
 
     #[test]
     fn a_newer_or_damaged_layout_is_refused_with_what_to_do() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for (text, part) in [
             (r#"{"layout":2,"written_by":"9.0.0"}"#, "Start 9.0.0 or newer again; to go back, take a snapshot"),
             ("", "remove this one file and start again"),
             (r#"{"layout":"x"}"#, "says no layout"),
         ] {
-            fs::write(folder.path().join(FILE), text).unwrap();
-            let message = check_layout(folder.path()).unwrap_err().to_string();
+            fs::write(dir.path().join(FILE), text).unwrap();
+            let message = check_layout(dir.path()).unwrap_err().to_string();
             assert!(message.contains(part), "{message}");
-            assert_eq!(fs::read_to_string(folder.path().join(FILE)).unwrap(), text, "nothing was touched");
+            assert_eq!(fs::read_to_string(dir.path().join(FILE)).unwrap(), text, "nothing was touched");
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use config::Config;
 use gossip::{Member, Status};
 use model::version::CONCORD_VERSION;
-use raft::metrics as raft_figures;
+use raft::metrics as raft_metrics;
 use raft::node::RaftNode;
 use raft::state_machine::LAST_BATCH;
 use rpc::tls::AgentTls;
@@ -55,7 +55,7 @@ pub(crate) fn trace(config: &Config, tasks: &Tasks) -> anyhow::Result<()> {
     let collector = collector.map_err(|error| anyhow::anyhow!("telemetry.otlp_endpoint: {error}"))?;
     if let Some(exporter) = traces::start(settings.sample_ratio) {
         let stop = tasks.stop.clone();
-        tasks.spawn_vital(async move {
+        tasks.spawn_critical(async move {
             collector.run(exporter, stop).await;
             anyhow::Ok(())
         });
@@ -128,7 +128,7 @@ pub(crate) fn collect(lan: &Pool, raft: Option<&RaftNode>) {
         gauges.push(Gauge::new("raft.last_index", number("last_log_index")));
         gauges.push(Gauge::new("raft.peers", raft.configuration().servers.len() as f64));
         gauges.push(Gauge::new("raft.commitNumLogs", LAST_BATCH.load(Ordering::Relaxed) as f64));
-        gauges.push(Gauge::new("raft.leader.dispatchNumLogs", raft_figures::last_dispatch() as f64));
+        gauges.push(Gauge::new("raft.leader.dispatchNumLogs", raft_metrics::last_dispatch() as f64));
         gauges.push(Gauge::new("rpc.queries_blocking", server_runtime::queries_blocking() as f64));
         let is_leader = raft.leadership().borrow().is_local;
         if is_leader {
@@ -184,7 +184,7 @@ pub(crate) async fn follow_raft(raft: RaftNode) {
     let (mut was_leader, mut candidacy) = (None, None);
     loop {
         let is_leader = leadership.borrow_and_update().is_local;
-        raft_figures::lead(is_leader);
+        raft_metrics::lead(is_leader);
         let wanted = raft.candidacy();
         if wanted.is_some() && wanted != candidacy {
             telemetry::count("raft.state.candidate", &[]);

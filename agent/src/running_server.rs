@@ -16,7 +16,7 @@ use rpc::listener::{Admission, Listener};
 use rpc::pool::ConnectionPool;
 use rpc::tls::AgentTls;
 use serf::Pool;
-use server::acl::{Guard, Settings};
+use server::acl::{AclSettings, Guard};
 use server_runtime::auto_config::AutoConfigServer;
 use server_runtime::datacenters::Datacenters;
 use server_runtime::leader::{self, LeaderContext};
@@ -31,7 +31,7 @@ use uuid::Uuid;
 use crate::tasks::Tasks;
 
 fn guard_of(config: &Config) -> Guard {
-    Guard::new(Settings {
+    Guard::new(AclSettings {
         enabled: config.acl.enabled,
         default: if config.acl.default_allow { ::acl::Default::Allow } else { ::acl::Default::Deny },
         key_list_policy: config.acl.key_list_policy,
@@ -158,7 +158,7 @@ impl RunningServer {
         );
         tasks.spawn(async move { membership.run().await });
         let (raft, stop) = (self.raft.clone(), tasks.stop.clone());
-        tasks.spawn_vital(async move {
+        tasks.spawn_critical(async move {
             let stopped = stop.run_until_cancelled(raft.stopped()).await;
             stopped.map_or(Ok(()), |reason| Err(anyhow::anyhow!("Raft stopped: {reason}")))
         });

@@ -68,9 +68,9 @@ pub fn wan_name(node: &str, datacenter: &str) -> String {
 
 /// Returns the path of a gossip file in the data directory.
 fn serf_file(config: &Config, name: &str) -> Result<Option<std::path::PathBuf>> {
-    let Some(folder) = config.data_dir.as_ref().map(|dir| dir.join("serf")) else { return Ok(None) };
-    std::fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-    Ok(Some(folder.join(name)))
+    let Some(directory) = config.data_dir.as_ref().map(|dir| dir.join("serf")) else { return Ok(None) };
+    std::fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
+    Ok(Some(directory.join(name)))
 }
 
 fn timing(base: &Timing, set: &GossipTiming) -> Timing {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use backend::Backend;
 use backend::acl_resolver::AclResolver;
-use backend::cache::AnswerCache;
+use backend::cache::ResponseCache;
 use backend::connection_limit::ConnectionLimiter;
 use backend::leaf_certificates::LeafCertCache;
 use backend::query_cache::QueryCache;
@@ -112,7 +112,7 @@ fn remote_backend(config: &Config, connections: ConnectionPool, directory: &Dire
 /// Builds and starts all parts.
 pub(crate) async fn start(
     mut config: Arc<Config>,
-    shown: Json,
+    debug_config: Json,
     control: ControlHandle,
     issued: Option<AutoConfigResult>,
 ) -> Result<RunningAgent> {
@@ -155,7 +155,7 @@ pub(crate) async fn start(
         server.spawn_tasks(&tasks, &lan, &config, &tokens);
     }
     collect_metrics(&tasks, &lan, server.as_ref().map(RunningServer::raft));
-    let rights =
+    let acl_resolver =
         AclResolver::new((&config.acl).into(), NodeName::new(&config.node_name), tokens.clone(), backend.clone());
     let settings = agent_info::local_settings(&config, &id, tokens.clone());
     let local = start_registrations(&config, &tasks, &lan, &backend, settings).await?;
@@ -163,10 +163,10 @@ pub(crate) async fn start(
     tasks.spawn(events.clone().run(heard, remote_exec(&config, &backend, &tokens)));
     let raft = server.as_ref().map(RunningServer::raft);
     let handles = agent_info::Handles { local: &local, lan: &lan, wan: wan.clone(), events, raft, control };
-    let context = agent_info::context(&config, shown, handles);
+    let context = agent_info::context(&config, debug_config, handles);
     start_coordinate_updates(&config, &tasks, &lan, &backend, &tokens);
-    let dns = start_interfaces(&config, &tasks, &rights, &backend, context, sockets)?;
-    tasks.spawn(tls.clone().follow_files(rpc::tls::LOOK_INTERVAL));
+    let dns = start_interfaces(&config, &tasks, &acl_resolver, &backend, context, sockets)?;
+    tasks.spawn(tls.clone().follow_files(rpc::tls::POLL_INTERVAL));
     let watches = WatchRunner::run(&config)?;
     let joined = join_others(&config, &tasks, &lan, wan.as_ref(), &local);
     Ok(RunningAgent {
@@ -242,8 +242,8 @@ fn follow_authority(
 
 /// Returns the tokens of this agent, including persisted ones.
 pub(crate) fn tokens(config: &Config) -> Tokens {
-    let kept = config.data_dir.as_deref().filter(|_| config.acl.token_persistence);
-    Tokens::open(config.acl.tokens.clone(), kept)
+    let token_dir = config.data_dir.as_deref().filter(|_| config.acl.token_persistence);
+    Tokens::open(config.acl.tokens.clone(), token_dir)
 }
 
 /// Loads the certificates for HTTPS and RPC.
@@ -268,7 +268,7 @@ fn bind_http(config: &Config, tls: &Arc<AgentTls>) -> Result<Vec<http_api::Liste
 fn watch_name(tasks: &Tasks, lan: &Pool) {
     let (mut events, name) = (lan.events(), lan.local().name.clone());
     let stop = tasks.stop.clone();
-    tasks.spawn_vital(async move {
+    tasks.spawn_critical(async move {
         let lost = async {
             loop {
                 match events.recv().await {
@@ -378,15 +378,15 @@ async fn start_registrations(
     tasks: &Tasks,
     lan: &Pool,
     backend: &Backend,
-    settings: local::Settings,
+    settings: local::LocalSettings,
 ) -> Result<Arc<LocalAgent>> {
     let (services, checks) = definitions(config, &settings.tokens)?;
     let asked = backend.clone();
-    let ask: local::ServerCall = Arc::new(move |request| {
+    let send_request: local::ServerCall = Arc::new(move |request| {
         let backend = asked.clone();
         Box::pin(async move { backend.call(request).await })
     });
-    let local = LocalAgent::open(settings, config.data_dir.as_deref(), &services, &checks, Some(ask)).await?;
+    let local = LocalAgent::open(settings, config.data_dir.as_deref(), &services, &checks, Some(send_request)).await?;
     tasks.spawn(local.clone().run());
     let (backend, pool) = (backend.clone(), lan.clone());
     let call = move |request| {
@@ -434,7 +434,7 @@ fn shared_with_proxies(config: &Config, state: &HttpState) -> Arc<xds_server::Sh
     let by_acls = !config.acl.enabled || config.acl.default_allow;
     Arc::new(xds_server::Shared {
         backend: state.backend.clone(),
-        rights: state.rights.clone(),
+        acl_resolver: state.acl_resolver.clone(),
         local: Arc::clone(&state.agent.local),
         cache: Arc::clone(&state.cache),
         inputs: xds_server::FollowedInputs::default(),
@@ -449,7 +449,7 @@ fn shared_with_proxies(config: &Config, state: &HttpState) -> Arc<xds_server::Sh
 fn start_interfaces(
     config: &Config,
     tasks: &Tasks,
-    rights: &AclResolver,
+    acl_resolver: &AclResolver,
     backend: &Backend,
     agent: Arc<AgentContext>,
     sockets: Sockets,
@@ -459,11 +459,11 @@ fn start_interfaces(
     let state = Arc::new(HttpState {
         backend: backend.clone(),
         agent,
-        rights: rights.clone(),
+        acl_resolver: acl_resolver.clone(),
         datacenter: config.datacenter.clone(),
         domain: config.domain.clone(),
         node_name: NodeName::new(&config.node_name),
-        cache: Arc::new(AnswerCache::default()),
+        cache: Arc::new(ResponseCache::default()),
         executions: QueryCache::default(),
         use_cache: config.http.use_cache,
         discovery_stale_ms_max: match config.discovery_max_stale {
@@ -496,17 +496,17 @@ fn start_interfaces(
         },
         policy,
     });
-    let kept = state.clone();
+    let token_dir = state.clone();
     telemetry::collect(move |gauges| {
-        let entries = kept.cache.len() + kept.leaf_certificates.len();
+        let entries = token_dir.cache.len() + token_dir.leaf_certificates.len();
         gauges.push(Gauge::new("consul.cache.entries_count", entries as f64));
     });
-    tasks.spawn_vital(xds_server::serve(shared_with_proxies(config, &state), sockets.xds, tasks.stop.clone()));
-    tasks.spawn_vital(http_api::serve(state, sockets.http, sockets.http_connections, tasks.stop.clone()));
-    let answerer = dns_server::server_of(config, backend.clone(), rights.shared_tokens());
-    let answerer = Arc::new(dns_server::Current::from_pointee(answerer));
-    tasks.spawn_vital(dns_server::serve(answerer.clone(), sockets.dns, tasks.stop.clone()));
-    Ok(answerer)
+    tasks.spawn_critical(xds_server::serve(shared_with_proxies(config, &state), sockets.xds, tasks.stop.clone()));
+    tasks.spawn_critical(http_api::serve(state, sockets.http, sockets.http_connections, tasks.stop.clone()));
+    let dns_handler = dns_server::server_of(config, backend.clone(), acl_resolver.shared_tokens());
+    let dns_handler = Arc::new(dns_server::Current::from_pointee(dns_handler));
+    tasks.spawn_critical(dns_server::serve(dns_handler.clone(), sockets.dns, tasks.stop.clone()));
+    Ok(dns_handler)
 }
 
 fn ui_settings(config: &Config) -> http_api::UiSettings {
@@ -548,7 +548,7 @@ fn join_pool(
 ) {
     if !retry.entries.is_empty() {
         let (pool, local, stop) = (pool.clone(), local.clone(), tasks.stop.clone());
-        tasks.spawn_vital(async move {
+        tasks.spawn_critical(async move {
             let joined = stop.run_until_cancelled(join::retry_join(&pool, &resolver, &retry, &reached)).await;
             local.sync_now();
             joined.unwrap_or(Ok(()))

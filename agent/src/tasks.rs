@@ -33,7 +33,7 @@ impl Tasks {
     }
 
     /// Spawns a task whose failure stops the agent. It must return when `stop` is cancelled.
-    pub(crate) fn spawn_vital<E: Into<anyhow::Error> + Send>(
+    pub(crate) fn spawn_critical<E: Into<anyhow::Error> + Send>(
         &self,
         task: impl Future<Output = Result<(), E>> + Send + 'static,
     ) {

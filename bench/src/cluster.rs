@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 use load::Connection;
 
-use crate::program::{Program, Start, folder_mb, random_address};
+use crate::program::{Program, Start, dir_mb, random_address};
 
 /// Timeout for the other servers to follow the leader.
 const FOLLOW_MAX: Duration = Duration::from_secs(60);
@@ -97,8 +97,8 @@ impl Cluster {
         let deadline = Instant::now() + FOLLOW_MAX;
         while Instant::now() < deadline {
             let mut connection = Connection::open(self.servers[0].http()).await?;
-            let answer = connection.request("GET", "/v1/status/leader", b"").await?;
-            let text = String::from_utf8_lossy(&answer.body).into_owned();
+            let response = connection.request("GET", "/v1/status/leader", b"").await?;
+            let text = String::from_utf8_lossy(&response.body).into_owned();
             let address = text.trim().trim_matches('"').rsplit_once(':').map(|(address, _)| address.to_owned());
             let found = self.servers.iter().position(|server| Some(server.ip.to_string()) == address);
             if let Some(found) = found {
@@ -122,6 +122,6 @@ impl Cluster {
     /// # Errors
     /// Fails when they cannot be read.
     pub fn disk_mb(&self) -> Result<f64> {
-        folder_mb(self.data.path())
+        dir_mb(self.data.path())
     }
 }

@@ -3,7 +3,6 @@
 //! On a shared machine, only the ratios within one run are meaningful. `cargo xtask bench` builds and fetches the
 //! programs.
 
-mod aims;
 mod cluster;
 mod machine;
 mod metric;
@@ -13,6 +12,7 @@ mod program;
 mod report;
 mod side;
 mod summary;
+mod targets;
 mod workloads;
 
 use std::path::Path;
@@ -25,7 +25,7 @@ use crate::metric::{Metric, Unit};
 use crate::options::{Options, USAGE};
 use crate::report::Report;
 use crate::side::Side;
-use crate::workloads::{GROUPS, Group, Settings, others};
+use crate::workloads::{GROUPS, Group, WorkloadSettings, other_programs};
 
 /// Time after the start until a program counts as idle.
 const IDLE: Duration = Duration::from_secs(2);
@@ -96,10 +96,10 @@ async fn measure(side: Side, path: &Path, group: &Group, options: &Options, repo
     );
     for work in wanted {
         let started = Instant::now();
-        match (work.run)(&mut cluster, Settings { time: options.time }).await {
+        match (work.run)(&mut cluster, WorkloadSettings { time: options.time }).await {
             Ok(metrics) => report.add(side, metrics),
             // A failed workload does not stop the others.
-            Err(error) => report.remark(format!("{} failed \"{}\": {error:#}", side.name(), work.name)),
+            Err(error) => report.add_note(format!("{} failed \"{}\": {error:#}", side.name(), work.name)),
         }
         eprintln!("    {} ({:.1} s)", work.name, started.elapsed().as_secs_f64());
     }
@@ -107,27 +107,27 @@ async fn measure(side: Side, path: &Path, group: &Group, options: &Options, repo
 }
 
 async fn compare_others(options: &Options, report: &mut Report) -> Result<()> {
-    let settings = Settings { time: options.time };
+    let settings = WorkloadSettings { time: options.time };
     let is_wanted = |name: &str| options.only.is_empty() || options.only.contains(name);
     if let Some(path) = options.programs.etcd.as_ref().filter(|_| is_wanted("put") || is_wanted("get")) {
-        report.add(Side::Etcd, others::etcd(path, &options.cores, settings).await.context("etcd")?);
-        report.remark(
+        report.add(Side::Etcd, other_programs::etcd(path, &options.cores, settings).await.context("etcd")?);
+        report.add_note(
             "etcd is asked by gRPC, its own protocol, with its default durability; Concord by HTTP.".to_owned(),
         );
     }
     if let Some(path) = options.programs.unbound.as_ref().filter(|_| is_wanted("dns")) {
-        report.add(Side::Unbound, others::unbound(path, &options.cores, settings).await.context("Unbound")?);
-        report.remark(
+        report.add(Side::Unbound, other_programs::unbound(path, &options.cores, settings).await.context("Unbound")?);
+        report.add_note(
             "Unbound answers from fixed local data; Concord from a catalog that may change with any write.".to_owned(),
         );
     }
     Ok(())
 }
 
-fn write(report: &Report, folder: &Path) -> Result<()> {
-    std::fs::create_dir_all(folder)?;
-    std::fs::write(folder.join("results.json"), serde_json::to_string_pretty(&report.json())? + "\n")?;
-    std::fs::write(folder.join("table.md"), report.markdown())?;
-    std::fs::write(folder.join("ratios.svg"), plot::svg(report))?;
+fn write(report: &Report, dir: &Path) -> Result<()> {
+    std::fs::create_dir_all(dir)?;
+    std::fs::write(dir.join("results.json"), serde_json::to_string_pretty(&report.json())? + "\n")?;
+    std::fs::write(dir.join("table.md"), report.markdown())?;
+    std::fs::write(dir.join("ratios.svg"), plot::svg(report))?;
     Ok(())
 }

@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
-use crate::aims::aim;
 use crate::report::Report;
 use crate::side::Side;
 use crate::summary::digits;
+use crate::targets::target;
 
 const WIDTH: f64 = 960.0;
 /// Horizontal position of the bars; the names are left of it.
@@ -54,11 +54,11 @@ pub fn svg(report: &Report) -> String {
             to + 5.0,
             digits(*ratio),
         );
-        if let Some(aim) = aim(name, Side::Consul) {
+        if let Some(target) = target(name, Side::Consul) {
             let _ = writeln!(
                 svg,
                 "<line x1=\"{0:.1}\" x2=\"{0:.1}\" y1=\"{1}\" y2=\"{2}\" stroke=\"#d08a00\" stroke-width=\"3\"/>",
-                at(aim),
+                at(target),
                 y + 2.0,
                 y + 20.0
             );

@@ -81,8 +81,8 @@ impl Program {
         let deadline = Instant::now() + START_MAX;
         while Instant::now() < deadline {
             if let Ok(mut connection) = Connection::open(self.http()).await
-                && let Ok(answer) = connection.request(method, path, b"x").await
-                && answer.status == 200
+                && let Ok(response) = connection.request(method, path, b"x").await
+                && response.status == 200
             {
                 return Ok(Instant::now());
             }
@@ -196,7 +196,7 @@ pub fn random_address() -> IpAddr {
 ///
 /// # Errors
 /// Fails when it cannot be read.
-pub fn folder_mb(path: &Path) -> Result<f64> {
+pub fn dir_mb(path: &Path) -> Result<f64> {
     fn size(path: &Path) -> std::io::Result<u64> {
         let mut sum = 0;
         for entry in std::fs::read_dir(path)? {

@@ -5,11 +5,11 @@ use std::fmt::Write as _;
 
 use serde_json::json;
 
-use crate::aims::aim;
 use crate::machine::Floors;
 use crate::metric::{Metric, Unit};
 use crate::side::Side;
 use crate::summary::{Summary, digits};
+use crate::targets::target;
 
 /// Measured values by metric, in the order in which they were added.
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub struct Report {
     rows: Vec<Row>,
     floors: Vec<Floors>,
     /// Notes about values that are missing or not fully comparable.
-    remarks: Vec<String>,
+    notes: Vec<String>,
     /// Description of the measurement.
     setting: String,
 }
@@ -53,9 +53,9 @@ impl Report {
     }
 
     /// Adds a note for interpreting the values. Duplicates are ignored.
-    pub fn remark(&mut self, text: String) {
-        if !self.remarks.contains(&text) {
-            self.remarks.push(text);
+    pub fn add_note(&mut self, text: String) {
+        if !self.notes.contains(&text) {
+            self.notes.push(text);
         }
     }
 
@@ -113,11 +113,11 @@ impl Report {
                 row.verdict(),
             );
         }
-        if !self.remarks.is_empty() {
+        if !self.notes.is_empty() {
             text.push('\n');
         }
-        for remark in &self.remarks {
-            let _ = writeln!(text, "- {remark}");
+        for add_note in &self.notes {
+            let _ = writeln!(text, "- {add_note}");
         }
         text
     }
@@ -134,7 +134,7 @@ impl Report {
         });
         json!({
             "setting": self.setting,
-            "remarks": self.remarks,
+            "remarks": self.notes,
             "floors": floors.collect::<Vec<_>>(),
             "rows": rows.collect::<Vec<_>>(),
         })
@@ -146,9 +146,9 @@ impl Row {
     fn verdict(&self) -> String {
         let sides = [Side::Consul, Side::Etcd, Side::Unbound].into_iter();
         let verdicts = sides.filter_map(|side| {
-            let (aim, ratio) = (aim(&self.name, side)?, self.ratio(side)?);
-            let whom = if side == Side::Consul { String::new() } else { format!("{}: ", side.name()) };
-            Some(format!("{whom}{}x {}", digits(aim), if ratio >= aim { "reached" } else { "missed" }))
+            let (target, ratio) = (target(&self.name, side)?, self.ratio(side)?);
+            let other = if side == Side::Consul { String::new() } else { format!("{}: ", side.name()) };
+            Some(format!("{other}{}x {}", digits(target), if ratio >= target { "reached" } else { "missed" }))
         });
         verdicts.collect::<Vec<_>>().join(", ")
     }

@@ -93,8 +93,8 @@ pub(super) fn stream(bytes: &[u8]) {
         assert_eq!(Frame::decode(&frame.encode()).as_ref(), Ok(&frame));
     }
     let mut core = core(false);
-    if let Some(answer) = core.on_frame(Time::ZERO, frame) {
-        assert!(matches!(FrameReader::new().push(&answer), Ok(Some(_))), "answers are whole frames");
+    if let Some(response) = core.on_frame(Time::ZERO, frame) {
+        assert!(matches!(FrameReader::new().push(&response), Ok(Some(_))), "answers are whole frames");
     }
     check(&mut core, false);
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::State;
-use dns::{Settings, Transport};
+use dns::{DnsSettings, Transport};
 use dns_server::{DnsServer, Freshness, Recursors};
 use hickory_proto::op::Message;
 use http::{Method, Request};
@@ -19,7 +19,7 @@ use tokio::runtime::Runtime;
 use super::standalone::StandaloneAgent;
 
 /// Maximum length of a response that is read.
-const ANSWER_MAX: usize = 1 << 20;
+const RESPONSE_MAX: usize = 1 << 20;
 
 struct World {
     runtime: Runtime,
@@ -32,7 +32,7 @@ static WORLD: LazyLock<World> = LazyLock::new(|| {
     let agent = runtime.block_on(StandaloneAgent::start());
     let freshness = Freshness { allows_stale: true, stale_ms_max: u64::MAX, uses_cache: false, cache_age_max: None };
     let recursors = Recursors::new(Vec::new(), Duration::from_secs(1));
-    let dns = DnsServer::new(agent.state.backend.clone(), Settings::default(), freshness, recursors, Arc::default());
+    let dns = DnsServer::new(agent.state.backend.clone(), DnsSettings::default(), freshness, recursors, Arc::default());
     World { runtime, agent, dns }
 });
 
@@ -40,7 +40,7 @@ static WORLD: LazyLock<World> = LazyLock::new(|| {
 const LEFT_OUT: &[&str] =
     &["join", "service/register", "check/register", "monitor", "leave", "reload", "connect/ca/leaf", "log-level"];
 /// Timeout for a response, because some requests block by design.
-const PATIENCE: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Processes a request: `METHOD /path?query`, optional headers, an empty line, and the body.
 pub(super) fn request(bytes: &[u8]) {
@@ -66,9 +66,9 @@ pub(super) fn request(bytes: &[u8]) {
     let answered = async {
         let response = Box::pin(answer(State(world.agent.state.clone()), request)).await;
         let is_json = response.headers().get("content-type").is_some_and(|kind| kind == "application/json");
-        (is_json, axum::body::to_bytes(response.into_body(), ANSWER_MAX).await.expect("a lone agent says little"))
+        (is_json, axum::body::to_bytes(response.into_body(), RESPONSE_MAX).await.expect("a lone agent says little"))
     };
-    let answered = world.runtime.block_on(async { tokio::time::timeout(PATIENCE, Box::pin(answered)).await });
+    let answered = world.runtime.block_on(async { tokio::time::timeout(TIMEOUT, Box::pin(answered)).await });
     if let Ok((true, body)) = answered {
         assert!(serde_json::from_slice::<model::Json>(&body).is_ok(), "{}", String::from_utf8_lossy(&body));
     }
@@ -95,7 +95,7 @@ pub(super) fn dns(bytes: &[u8]) {
     let transport = if kind & 1 == 0 { Transport::Udp } else { Transport::Tcp };
     let world = &*WORLD;
     let client = IpAddr::V4(Ipv4Addr::LOCALHOST);
-    let Some(answer) = world.runtime.block_on(world.dns.handle(packet, client, transport)) else { return };
-    assert_eq!(answer[..2], packet[..2], "the answer is to the question");
-    assert!(Message::from_vec(&answer).is_ok(), "{answer:02x?}");
+    let Some(response) = world.runtime.block_on(world.dns.handle(packet, client, transport)) else { return };
+    assert_eq!(response[..2], packet[..2], "the answer is to the question");
+    assert!(Message::from_vec(&response).is_ok(), "{response:02x?}");
 }

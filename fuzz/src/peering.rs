@@ -18,7 +18,7 @@ pub(super) fn message(bytes: &[u8]) {
         store.apply(2, &command.encode());
     }
     store.publish();
-    let mut kept = Vec::new();
-    store.snapshot().write_to(&mut kept).expect("memory takes everything");
-    Store::new().restore(kept.as_slice()).expect("a snapshot of ours can be read");
+    let mut retained = Vec::new();
+    store.snapshot().write_to(&mut retained).expect("memory takes everything");
+    Store::new().restore(retained.as_slice()).expect("a snapshot of ours can be read");
 }

@@ -6,10 +6,10 @@ use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use raft::codec::{get_append, put_append};
 use raft::network::SnapshotPiece;
 use raft::types::TypeConfig;
-use raft::wal::files::Folder;
+use raft::wal::files::LogDir;
 use raft::wal::record::{Header, put_raw};
 use raft::wal::recovery::recover;
-use rpc::frame::{Frame, HandshakeRequest, HandshakeResponse, WELCOME_BYTES};
+use rpc::frame::{Frame, HANDSHAKE_RESPONSE_BYTES, HandshakeRequest, HandshakeResponse};
 use rpc::limits::FRAME_TO_SERVER_MAX;
 use rpc::message::{self, Method};
 use server::request::Request;
@@ -19,16 +19,16 @@ use super::parts;
 
 /// Processes the frames of a connection and the messages of each method.
 pub(super) fn rpc(bytes: &[u8]) {
-    if let Some(greeting) = bytes.first_chunk() {
-        let _ = HandshakeRequest::decode_after_first(*greeting);
+    if let Some(handshake) = bytes.first_chunk() {
+        let _ = HandshakeRequest::decode_after_first(*handshake);
     }
-    if let Some(welcome) = bytes.first_chunk::<WELCOME_BYTES>() {
-        let _ = HandshakeResponse::decode(*welcome);
+    if let Some(response) = bytes.first_chunk::<HANDSHAKE_RESPONSE_BYTES>() {
+        let _ = HandshakeResponse::decode(*response);
     }
     let mut buffer = BytesMut::from(bytes);
     while let Ok(Some(frame)) = Frame::decode(&mut buffer, FRAME_TO_SERVER_MAX) {
         let payload = frame.payload;
-        let _ = message::decode_answer(&payload);
+        let _ = message::decode_response(&payload);
         match Method::from_byte(frame.method) {
             Some(Method::Request | Method::Forwarded | Method::Across | Method::ToPrimary) => {
                 if let Ok((request, _trace)) = message::decode_request(&payload) {
@@ -49,8 +49,8 @@ pub(super) fn rpc(bytes: &[u8]) {
             Some(Method::SnapshotPiece) => drop(message::decode::<SnapshotPiece>(&payload)),
             Some(Method::Pull) => drop(message::decode::<Pull>(&payload)),
             Some(Method::Push) => drop(message::decode::<Push>(&payload)),
-            // `Introduce` requests are decoded by their handler.
-            Some(Method::Introduce | Method::Ping) | None => {}
+            // `AutoConfig` requests are decoded by their handler.
+            Some(Method::AutoConfig | Method::Ping) | None => {}
         }
     }
 }
@@ -61,16 +61,16 @@ pub(super) fn log(bytes: &[u8]) {
     const NONCE: u64 = 3;
     let Some((&first, bytes)) = bytes.split_first() else { return };
     let path = std::env::temp_dir().join(format!("concord-decoders-{}", std::process::id()));
-    let folder = Folder::open(&path).expect("a folder for temporary files");
+    let dir = LogDir::open(&path).expect("a folder for temporary files");
     let mut files = [1, 2].map(|sequence| Header { sequence, nonce: NONCE }.encode().to_vec());
     for (number, part) in parts(bytes).enumerate() {
         let file = usize::from(number >= usize::from(first));
         put_raw(&mut files[file], NONCE, part);
     }
     for (sequence, bytes) in [1, 2].into_iter().zip(files) {
-        std::fs::write(folder.segment(sequence), bytes).expect("room for temporary files");
+        std::fs::write(dir.segment(sequence), bytes).expect("room for temporary files");
     }
-    if let Ok(found) = recover(&folder, 1000) {
+    if let Ok(found) = recover(&dir, 1000) {
         let next = found.marks.next;
         assert_eq!(next, found.marks.first() + found.positions.len() as u64, "every entry has its place");
     }

@@ -15,21 +15,21 @@ pub(super) fn command(bytes: &[u8]) {
         store.apply(index, part);
     }
     store.publish();
-    let mut kept = Vec::new();
-    store.snapshot().write_to(&mut kept).expect("memory takes everything");
+    let mut retained = Vec::new();
+    store.snapshot().write_to(&mut retained).expect("memory takes everything");
     let mut other = Store::new();
-    other.restore(kept.as_slice()).expect("a snapshot of ours can be read");
+    other.restore(retained.as_slice()).expect("a snapshot of ours can be read");
     let mut again = Vec::new();
     other.snapshot().write_to(&mut again).expect("memory takes everything");
-    assert!(kept == again, "a restored state is the same state");
+    assert!(retained == again, "a restored state is the same state");
 }
 
 /// Restores a snapshot, of this program or of Consul.
 pub(super) fn snapshot(bytes: &[u8]) {
     if let Ok((snapshot, _)) = Snapshot::read(bytes, archive::read_entry) {
-        let mut kept = Vec::new();
-        snapshot.write_to(&mut kept).expect("memory takes everything");
-        assert!(Store::new().restore(kept.as_slice()).is_ok(), "what was read can be restored");
+        let mut retained = Vec::new();
+        snapshot.write_to(&mut retained).expect("memory takes everything");
+        assert!(Store::new().restore(retained.as_slice()).is_ok(), "what was read can be restored");
     }
 }
 

@@ -30,8 +30,8 @@ fn examples(name: &str) -> Vec<Vec<u8>> {
         "peer_message" => return peer_messages(),
         _ => {}
     }
-    let folder = Path::new("corpus").join(name);
-    let entries = std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    let dir = Path::new("corpus").join(name);
+    let entries = std::fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     files.sort();
     files.iter().map(|file| std::fs::read(file).unwrap()).collect()

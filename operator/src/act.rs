@@ -7,17 +7,17 @@ use model::Token;
 use operator_api::names::Names;
 use thiserror::Error;
 
+use crate::api_error;
 use crate::cluster::fetch::Observed;
 use crate::cluster::plan::Action;
 use crate::connect::{ConnectError, client_of, connect};
 use crate::events::Reason;
-use crate::refusal;
 
 /// Error of an action.
 #[derive(Debug, Error)]
 pub enum ActError {
     /// The API server refused the request.
-    #[error("Kubernetes refuses: {}", refusal::sentence(.0))]
+    #[error("Kubernetes refuses: {}", api_error::error_message(.0))]
     Kube(#[from] kube::Error),
     /// No server is reachable.
     #[error(transparent)]
@@ -30,7 +30,7 @@ pub enum ActError {
 impl ActError {
     /// Reports whether the API server refuses the request permanently.
     pub fn is_final(&self) -> bool {
-        matches!(self, Self::Kube(error) if refusal::is_final(error))
+        matches!(self, Self::Kube(error) if api_error::is_final(error))
     }
 }
 
@@ -45,7 +45,7 @@ pub async fn act(
     token: &Token,
     action: &Action,
 ) -> Result<Option<(Reason, String)>, ActError> {
-    let told = match action {
+    let message = match action {
         Action::None => return Ok(None),
         Action::Restart { pods } => {
             for pod in pods {
@@ -79,7 +79,7 @@ pub async fn act(
             (Reason::VolumeDeleted, format!("deleted the volume claim {claim}"))
         }
     };
-    Ok(Some(told))
+    Ok(Some(message))
 }
 
 /// Starts the departure of a server. The request only returns when the server has left, so this function does not wait

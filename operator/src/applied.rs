@@ -20,21 +20,21 @@ const OBJECTS_MAX: usize = 100_000;
 pub struct Applied(Mutex<HashMap<String, [String; 2]>>);
 
 impl Applied {
-    /// Reports whether `wanted` was applied before and the object has not changed since.
-    pub fn is_current(&self, wanted: &Value, live: &impl Serialize) -> bool {
+    /// Reports whether `desired` was applied before and the object has not changed since.
+    pub fn is_current(&self, desired: &Value, live: &impl Serialize) -> bool {
         let Some((uid, state)) = fingerprint(live) else { return false };
         let objects = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        objects.get(&uid).is_some_and(|known| *known == [hash(wanted), state])
+        objects.get(&uid).is_some_and(|known| *known == [hash(desired), state])
     }
 
-    /// Stores what the API server returned when `wanted` was applied.
-    pub fn note(&self, wanted: &Value, returned: &impl Serialize) {
+    /// Stores what the API server returned when `desired` was applied.
+    pub fn note(&self, desired: &Value, returned: &impl Serialize) {
         let Some((uid, state)) = fingerprint(returned) else { return };
         let mut objects = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if objects.len() >= OBJECTS_MAX {
             objects.clear();
         }
-        objects.insert(uid, [hash(wanted), state]);
+        objects.insert(uid, [hash(desired), state]);
     }
 }
 
@@ -58,12 +58,12 @@ mod tests {
     #[test]
     fn only_changed_objects_are_applied_again() {
         let applied = Applied::default();
-        let wanted = json!({"spec": {"cpu": "1000m", "dropped": true}});
+        let desired = json!({"spec": {"cpu": "1000m", "dropped": true}});
         let live = |cpu: &str, version: &str, ready: i32| json!({"metadata": {"uid": "u", "resourceVersion": version}, "spec": {"cpu": cpu}, "status": {"ready": ready}});
-        assert!(!applied.is_current(&wanted, &live("1", "7", 0)), "nothing is known yet");
-        applied.note(&wanted, &live("1", "7", 0));
-        assert!(applied.is_current(&wanted, &live("1", "9", 3)), "a status is no change");
-        assert!(!applied.is_current(&wanted, &live("2", "9", 3)), "somebody changed it");
+        assert!(!applied.is_current(&desired, &live("1", "7", 0)), "nothing is known yet");
+        applied.note(&desired, &live("1", "7", 0));
+        assert!(applied.is_current(&desired, &live("1", "9", 3)), "a status is no change");
+        assert!(!applied.is_current(&desired, &live("2", "9", 3)), "somebody changed it");
         assert!(!applied.is_current(&json!({"spec": {"cpu": "2"}}), &live("1", "9", 3)), "something else is wanted");
     }
 }

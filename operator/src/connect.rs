@@ -11,7 +11,7 @@ use thiserror::Error;
 /// Key of the token in its Secret.
 pub const TOKEN_KEY: &str = "token";
 /// Timeout for responses of a server.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_MAX: Duration = Duration::from_secs(10);
 
 /// Error when connecting to a cluster.
 #[derive(Debug, Error)]
@@ -45,7 +45,7 @@ pub async fn connect(kube: &kube::Client, names: &Names) -> Result<client::Clien
 /// Fails when the token contains characters that are invalid in a header.
 pub fn client_of(address: &str, token: &Token) -> Result<client::Client, client::AddressError> {
     let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
-    client::Client::new(&format!("http://{host}:{PORT_HTTP}"))?.with_timeout(ANSWER_MAX).with_token(token)
+    client::Client::new(&format!("http://{host}:{PORT_HTTP}"))?.with_timeout(RESPONSE_MAX).with_token(token)
 }
 
 /// Returns the management token; empty if ACLs are disabled.

@@ -10,7 +10,7 @@ use operator_api::DatacenterStatus;
 use crate::connect::client_of;
 
 /// Timeout for responses of a server.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_MAX: Duration = Duration::from_secs(2);
 
 /// Status reported by a server.
 #[derive(Clone, Debug, Default)]
@@ -28,17 +28,17 @@ pub struct ServerReport {
 /// Returns `None` when no server responds in time or none knows a leader. Every server forwards the request to the
 /// leader, so a response proves that there is one.
 pub async fn servers(addresses: &[String], token: &Token) -> Option<ServerReport> {
-    let mut answers: FuturesUnordered<_> = addresses.iter().map(|address| ask(address, token)).collect();
-    while let Some(answer) = answers.next().await {
-        if let Some(answer) = answer.filter(|told| told.raft.servers.iter().any(|it| it.leader)) {
-            return Some(answer);
+    let mut responses: FuturesUnordered<_> = addresses.iter().map(|address| fetch_report(address, token)).collect();
+    while let Some(response) = responses.next().await {
+        if let Some(response) = response.filter(|report| report.raft.servers.iter().any(|it| it.leader)) {
+            return Some(response);
         }
     }
     None
 }
 
-async fn ask(address: &str, token: &Token) -> Option<ServerReport> {
-    let client = client_of(address, token).ok()?.with_timeout(ANSWER_MAX);
+async fn fetch_report(address: &str, token: &Token) -> Option<ServerReport> {
+    let client = client_of(address, token).ok()?.with_timeout(RESPONSE_MAX);
     let raft = client.raft_configuration(&client::QueryOptions::default()).await.ok()?;
     // Status 429 means that a server is unhealthy; the body is still valid.
     let reply = client.send(client::Method::Get, "/v1/operator/autopilot/health", bytes::Bytes::new()).await.ok();
@@ -64,7 +64,7 @@ fn datacenters(members: &[AgentMember]) -> Vec<DatacenterStatus> {
 
 /// Returns the node ID of the server at an address.
 pub async fn node_id(address: &str, token: &Token) -> Option<String> {
-    let client = client_of(address, token).ok()?.with_timeout(ANSWER_MAX);
+    let client = client_of(address, token).ok()?.with_timeout(RESPONSE_MAX);
     let about = client.agent_self().await.ok()?;
     about["Config"]["NodeID"].as_str().map(str::to_owned)
 }

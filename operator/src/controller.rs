@@ -19,6 +19,7 @@ use operator_api::ConsulCluster;
 use operator_api::names::{MANAGER, Names};
 use thiserror::Error;
 
+use crate::api_error::{error_message, is_final};
 use crate::applied::Applied;
 use crate::cluster::build::Defaults;
 use crate::cluster::fetch::{KnownIds, Observed};
@@ -28,8 +29,7 @@ use crate::events::{Reason, publish};
 use crate::metrics::Metrics;
 use crate::ownership::release;
 use crate::reconcile::{fail, reconcile};
-use crate::refusal::{is_final, sentence};
-use crate::resources::context::work;
+use crate::resources::context::run_controller;
 use crate::secrets::SecretError;
 use crate::secrets::copies::SecretCopies;
 
@@ -60,7 +60,7 @@ pub struct Context {
     pub applied: Applied,
     recorder: Recorder,
     times: Mutex<HashMap<String, Instant>>,
-    sentences: Mutex<HashMap<String, Vec<String>>>,
+    messages: Mutex<HashMap<String, Vec<String>>>,
 }
 
 impl Context {
@@ -75,27 +75,27 @@ impl Context {
             let found = explain_cluster(&self.client, &Names::of(cluster), observed, size).await?;
             self.remember("diagnosis", cluster, found);
         }
-        Ok(self.recall("diagnosis", cluster))
+        Ok(self.stored_messages("diagnosis", cluster))
     }
 
     /// Stores messages for the next status of a cluster.
-    pub fn remember(&self, what: &str, cluster: &ConsulCluster, sentences: Vec<String>) {
+    pub fn remember(&self, what: &str, cluster: &ConsulCluster, messages: Vec<String>) {
         let key = format!("{what} {}", cluster.uid().unwrap_or_default());
-        let mut all = self.sentences.lock().unwrap_or_else(PoisonError::into_inner);
-        if sentences.is_empty() {
+        let mut all = self.messages.lock().unwrap_or_else(PoisonError::into_inner);
+        if messages.is_empty() {
             all.remove(&key);
             return;
         }
         if all.len() >= TIMES_MAX {
             all.clear();
         }
-        all.insert(key, sentences);
+        all.insert(key, messages);
     }
 
     /// Returns the stored messages of a cluster.
-    pub fn recall(&self, what: &str, cluster: &ConsulCluster) -> Vec<String> {
+    pub fn stored_messages(&self, what: &str, cluster: &ConsulCluster) -> Vec<String> {
         let key = format!("{what} {}", cluster.uid().unwrap_or_default());
-        self.sentences.lock().unwrap_or_else(PoisonError::into_inner).get(&key).cloned().unwrap_or_default()
+        self.messages.lock().unwrap_or_else(PoisonError::into_inner).get(&key).cloned().unwrap_or_default()
     }
 
     /// Reports whether a condition of a cluster has lasted for `span`. Each call passes its current state.
@@ -153,14 +153,14 @@ impl ReconcileError {
     }
 
     /// Returns the message for the status.
-    fn sentence(&self) -> String {
+    fn error_message(&self) -> String {
         match self {
             Self::Secret(SecretError::Kube { name, source }) => {
-                format!("Kubernetes refuses Secret {name}: {}", sentence(source))
+                format!("Kubernetes refuses Secret {name}: {}", error_message(source))
             }
-            _ => {
-                self.kube().map_or_else(|| self.to_string(), |error| format!("Kubernetes refuses: {}", sentence(error)))
-            }
+            _ => self
+                .kube()
+                .map_or_else(|| self.to_string(), |error| format!("Kubernetes refuses: {}", error_message(error))),
         }
     }
 }
@@ -186,7 +186,7 @@ pub async fn run(client: Client, scope: Scope, metrics: Arc<Metrics>) {
         has_monitors: has_monitors(&client).await,
         recorder: Recorder::new(client.clone(), reporter),
         times: Mutex::default(),
-        sentences: Mutex::default(),
+        messages: Mutex::default(),
         applied: Applied::default(),
     };
     let namespace = scope.namespace.as_deref();
@@ -203,7 +203,7 @@ pub async fn run(client: Client, scope: Scope, metrics: Arc<Metrics>) {
         .watches(api::<Pod>(&client, namespace), pods, |pod| cluster_of(&pod));
     let clusters = controller.store();
     tokio::select! {
-        () = work(controller, run_once, Arc::new(context)) => {}
+        () = run_controller(controller, run_once, Arc::new(context)) => {}
         () = dns::clean(&client, &clusters, namespace) => {}
     }
 }
@@ -239,12 +239,12 @@ async fn run_once(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> Result<
         Some(_) => release(&context, &cluster).await.map(|()| Requeue::await_change()).map_err(ReconcileError::from),
         None => Box::pin(reconcile(&context, &cluster)).await.map(Requeue::requeue),
     };
-    context.metrics.pass(result.is_ok(), start.elapsed());
+    context.metrics.reconcile_once(result.is_ok(), start.elapsed());
     let lasts = context.has_lasted("failure", &cluster, result.is_err(), FAILURE_GRACE);
     if let Err(error) = &result
         && (lasts || error.is_final())
     {
-        fail(&context, &cluster, &error.sentence()).await;
+        fail(&context, &cluster, &error.error_message()).await;
     }
     result
 }

@@ -69,7 +69,7 @@ pub fn blocks(corefile: &str) -> Vec<String> {
 /// Returns the Corefile without the cluster's block. Returns the same text if there is none.
 pub fn without_block(corefile: &str, cluster: &str) -> Result<String, CorefileError> {
     let (begin, end) = markers(cluster);
-    let mut kept = String::with_capacity(corefile.len());
+    let mut retained = String::with_capacity(corefile.len());
     let mut inside = false;
     for line in corefile.split_inclusive('\n') {
         let text = line.trim();
@@ -78,10 +78,10 @@ pub fn without_block(corefile: &str, cluster: &str) -> Result<String, CorefileEr
             (true, _, true) => inside = false,
             (false, _, true) => return Err(CorefileError::BrokenMarkers { marker: end }),
             (true, _, _) => {}
-            (false, false, false) => kept.push_str(line),
+            (false, false, false) => retained.push_str(line),
         }
     }
-    if inside { Err(CorefileError::BrokenMarkers { marker: begin }) } else { Ok(kept) }
+    if inside { Err(CorefileError::BrokenMarkers { marker: begin }) } else { Ok(retained) }
 }
 
 fn markers(cluster: &str) -> (String, String) {
@@ -90,13 +90,13 @@ fn markers(cluster: &str) -> (String, String) {
 
 /// Returns whether the first line of a server block contains the domain among its zones.
 fn answers_for(corefile: &str, domain: &str) -> bool {
-    let wanted = domain.trim_end_matches('.');
+    let desired = domain.trim_end_matches('.');
     // A list of zones can continue after a comma at the end of a line.
     let corefile = corefile.replace(",\n", ", ");
     corefile.lines().map(str::trim).filter(|line| line.ends_with('{') && !line.starts_with('#')).any(|line| {
         line.trim_end_matches('{').split([' ', ',', '\t']).any(|zone| {
             let zone = zone.strip_prefix("dns://").unwrap_or(zone);
-            zone.split(':').next().unwrap_or("").trim_end_matches('.').eq_ignore_ascii_case(wanted)
+            zone.split(':').next().unwrap_or("").trim_end_matches('.').eq_ignore_ascii_case(desired)
         })
     })
 }

@@ -10,7 +10,7 @@ use crate::{backup, mesh, operation, sync};
 
 /// Returns the permissions that their controllers need in addition to those for clusters.
 pub fn rules() -> Vec<Value> {
-    let names: Vec<String> = crds::beside_clusters().into_iter().map(|crd| crd.spec.names.plural).collect();
+    let names: Vec<String> = crds::other_definitions().into_iter().map(|crd| crd.spec.names.plural).collect();
     let with = |part: &str| names.iter().map(|name| format!("{name}/{part}")).collect::<Vec<_>>();
     vec![
         json!({"apiGroups": ["concord.dev"], "resources": names, "verbs": ["get", "list", "watch", "patch"]}),
@@ -33,12 +33,12 @@ pub fn rules() -> Vec<Value> {
 }
 
 /// Runs all controllers until the program is stopped.
-pub async fn run(shell: Arc<ResourceContext>) {
+pub async fn run(resources: Arc<ResourceContext>) {
     tokio::join!(
-        resources::run(Arc::clone(&shell)),
-        backup::run(Arc::clone(&shell)),
-        operation::run(Arc::clone(&shell)),
-        mesh::run(Arc::clone(&shell)),
-        sync::run(shell),
+        resources::run(Arc::clone(&resources)),
+        backup::run(Arc::clone(&resources)),
+        operation::run(Arc::clone(&resources)),
+        mesh::run(Arc::clone(&resources)),
+        sync::run(resources),
     );
 }

@@ -82,7 +82,7 @@ pub async fn explain_cluster(
 pub async fn explain_workload(client: &Client, namespace: &str, kind: &str, name: &str) -> Option<String> {
     let events = events(client, namespace, kind, name).await;
     let newest = events.iter().find(|event| event.type_.as_deref() == Some("Warning"))?;
-    Some(format!("{name}: {}", shown(newest.reason.as_deref(), newest.message.as_deref())))
+    Some(format!("{name}: {}", describe(newest.reason.as_deref(), newest.message.as_deref())))
 }
 
 /// Returns the events about an object, newest first. Without permission to read events, the list is empty.
@@ -114,10 +114,10 @@ fn problem(pod: &Pod, events: &[Event], of_claims: &[Event], now: i64) -> Option
         // The time includes the grace period.
         let late = now - deleted.0.as_second();
         let text = "the node does not confirm the deletion; if the node no longer exists, delete the Node object";
-        return (late > BEGINNING_SECONDS).then(|| shown(Some("Terminating"), Some(text)));
+        return (late > BEGINNING_SECONDS).then(|| describe(Some("Terminating"), Some(text)));
     }
     if phase == "Failed" {
-        return status.map(|status| shown(status.reason.as_deref().or(Some("Failed")), status.message.as_deref()));
+        return status.map(|status| describe(status.reason.as_deref().or(Some("Failed")), status.message.as_deref()));
     }
     if let Some((since, reason, message)) = scheduling(pod) {
         if now - since < BEGINNING_SECONDS {
@@ -125,7 +125,7 @@ fn problem(pod: &Pod, events: &[Event], of_claims: &[Event], now: i64) -> Option
         }
         let of_claim = of_claims.iter().find(|event| is_about_binding(event)).and_then(|event| event.message.clone());
         let text = [message, of_claim].into_iter().flatten().collect::<Vec<_>>().join("; ");
-        return Some(shown(Some(&reason), Some(&text)));
+        return Some(describe(Some(&reason), Some(&text)));
     }
     if let Some(found) = containers(pod).find_map(of_container) {
         return Some(found);
@@ -135,11 +135,11 @@ fn problem(pod: &Pod, events: &[Event], of_claims: &[Event], now: i64) -> Option
     }
     let warning = events.iter().find(|event| event.type_.as_deref() == Some("Warning"));
     let is_running = containers(pod).any(|it| it.state.as_ref().is_some_and(|state| state.running.is_some()));
-    let patience = if is_running { NOT_READY_SECONDS } else { BEGINNING_SECONDS };
+    let timeout = if is_running { NOT_READY_SECONDS } else { BEGINNING_SECONDS };
     match warning {
-        _ if now - created(pod) < patience => None,
-        Some(event) => Some(shown(event.reason.as_deref(), event.message.as_deref())),
-        None if is_running => Some(shown(Some("NotReady"), Some("it is running but not ready; check its log"))),
+        _ if now - created(pod) < timeout => None,
+        Some(event) => Some(describe(event.reason.as_deref(), event.message.as_deref())),
+        None if is_running => Some(describe(Some("NotReady"), Some("it is running but not ready; check its log"))),
         None if now - created(pod) < NOT_READY_SECONDS => None,
         None => silence(pod),
     }
@@ -156,7 +156,7 @@ fn silence(pod: &Pod) -> Option<String> {
             ("NotScheduled", format!("the scheduler {scheduler:?} does not respond; check whether it is running"))
         }
     };
-    Some(shown(Some(reason), Some(&text)))
+    Some(describe(Some(reason), Some(&text)))
 }
 
 /// Returns whether an event explains why a volume claim has no volume. Some of these events are not warnings.
@@ -177,13 +177,13 @@ fn of_container(container: &ContainerStatus) -> Option<String> {
         let reason = waiting.reason.unwrap_or_default();
         return match (&*reason, ended) {
             ("" | "ContainerCreating" | "PodInitializing", _) => None,
-            ("CrashLoopBackOff", Some(ended)) => Some(shown(Some(&reason), Some(&ended))),
-            _ => Some(shown(Some(&reason), waiting.message.as_deref())),
+            ("CrashLoopBackOff", Some(ended)) => Some(describe(Some(&reason), Some(&ended))),
+            _ => Some(describe(Some(&reason), waiting.message.as_deref())),
         };
     }
     // Between two crashes, the container runs for a moment.
     let is_back = state.running.is_some() && !container.ready;
-    ended.filter(|_| is_back && container.restart_count > 1).map(|ended| shown(Some("Crashing"), Some(&ended)))
+    ended.filter(|_| is_back && container.restart_count > 1).map(|ended| describe(Some("Crashing"), Some(&ended)))
 }
 
 /// Returns the time since which a pod is unschedulable, with the scheduler's reason and message.
@@ -214,7 +214,7 @@ fn is_ready(pod: &Pod) -> bool {
 }
 
 /// Formats a reason and a message on one line.
-fn shown(reason: Option<&str>, text: Option<&str>) -> String {
+fn describe(reason: Option<&str>, text: Option<&str>) -> String {
     let text = text.unwrap_or_default().split_whitespace().collect::<Vec<_>>().join(" ");
     let text: String = text.chars().take(TEXT_MAX).collect();
     [reason.unwrap_or_default(), &text].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")

@@ -10,9 +10,9 @@ use kube::{Client, ResourceExt};
 use operator_api::{ConsulCluster, CoreDns, CoreDnsMode};
 use thiserror::Error;
 
+use crate::api_error::error_message;
 use crate::cluster::build::display_name;
 use crate::coredns::{self, CorefileError};
-use crate::refusal::sentence;
 
 /// Key of CoreDNS's configuration in its ConfigMap.
 const COREFILE: &str = "Corefile";
@@ -46,7 +46,7 @@ pub enum DnsError {
     #[error("CoreDNS's ConfigMap was changed concurrently during each of {CONFLICTS_MAX} attempts")]
     Conflicts,
     /// The API server refused the request.
-    #[error("cannot change CoreDNS's ConfigMap: {}", sentence(.0))]
+    #[error("cannot change CoreDNS's ConfigMap: {}", error_message(.0))]
     Kube(#[from] kube::Error),
 }
 
@@ -73,10 +73,10 @@ pub async fn clean(client: &Client, clusters: &Store<ConsulCluster>, namespace: 
                 targets.push(target.clone());
             }
         }
-        let wanted = wanted(clusters);
-        let is_gone = known.iter().any(|name| !wanted.contains(name));
+        let desired = desired(clusters);
+        let is_gone = known.iter().any(|name| !desired.contains(name));
         if is_gone || Instant::now() >= due {
-            known = wanted;
+            known = desired;
             due = Instant::now() + if is_gone { REPEAT_INTERVAL } else { CLEAN_INTERVAL };
             for target in &targets {
                 if let Err(error) = remove_stale(client, target, clusters, namespace).await {
@@ -85,7 +85,7 @@ pub async fn clean(client: &Client, clusters: &Store<ConsulCluster>, namespace: 
                 }
             }
         } else {
-            known.extend(wanted);
+            known.extend(desired);
         }
         tokio::time::sleep(POLL).await;
     }
@@ -96,7 +96,7 @@ fn is_same_map(left: &CoreDns, right: &CoreDns) -> bool {
 }
 
 /// Returns the names of the clusters that have a block.
-fn wanted(clusters: &Store<ConsulCluster>) -> BTreeSet<String> {
+fn desired(clusters: &Store<ConsulCluster>) -> BTreeSet<String> {
     let has_block = |cluster: &ConsulCluster| {
         let dns = &cluster.spec.dns;
         dns.service.enabled && dns.core_dns.mode == CoreDnsMode::Patch && cluster.metadata.deletion_timestamp.is_none()
@@ -113,9 +113,9 @@ async fn remove_stale(
     let is_ours = |name: &str| namespace.is_none_or(|own| name.split('/').next() == Some(own));
     let change = |corefile: &str| {
         // Computed after the text was read, because a cluster is known before its block is written.
-        let wanted = wanted(clusters);
+        let desired = desired(clusters);
         let names = coredns::blocks(corefile);
-        let stale = names.iter().filter(|name| is_ours(name) && !wanted.contains(*name));
+        let stale = names.iter().filter(|name| is_ours(name) && !desired.contains(*name));
         stale.into_iter().try_fold(corefile.to_owned(), |text, name| coredns::without_block(&text, name))
     };
     match edit(client, target, change).await {

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, PostParams};
 use serde_json::{Value, json};
 
-use crate::refusal::{is_final, sentence};
+use crate::api_error::{error_message, is_final};
 
 /// Returns the reason why pods cannot have `hostPath` volumes. Returns `None` if they can, or if pods are refused for
 /// another reason.
@@ -41,7 +41,7 @@ async fn dry_run(client: &kube::Client, namespace: &str, template: &Value) -> ku
     let api: Api<Pod> = Api::namespaced(client.clone(), namespace);
     match api.create(&PostParams { dry_run: true, ..PostParams::default() }, &pod).await {
         Ok(_) => Ok(None),
-        Err(error) if is_final(&error) => Ok(Some(sentence(&error))),
+        Err(error) if is_final(&error) => Ok(Some(error_message(&error))),
         Err(error) => Err(error),
     }
 }

@@ -24,7 +24,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Possible action on the Lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+enum LeaseAction {
     /// Acquire or renew the Lease.
     Take,
     /// Another replica holds the Lease.
@@ -39,12 +39,12 @@ struct Observation {
 }
 
 /// Decides whether to acquire the Lease. `unchanged` is the time since its last change.
-fn evaluate(holder: Option<&str>, me: &str, unchanged: Duration) -> Verdict {
+fn evaluate(holder: Option<&str>, me: &str, unchanged: Duration) -> LeaseAction {
     match holder {
-        None | Some("") => Verdict::Take,
-        Some(holder) if holder == me => Verdict::Take,
-        Some(_) if unchanged >= DURATION => Verdict::Take,
-        Some(_) => Verdict::Wait,
+        None | Some("") => LeaseAction::Take,
+        Some(holder) if holder == me => LeaseAction::Take,
+        Some(_) if unchanged >= DURATION => LeaseAction::Take,
+        Some(_) => LeaseAction::Wait,
     }
 }
 
@@ -63,13 +63,13 @@ impl Election {
 
     /// Waits until the Lease is acquired.
     pub async fn win(&mut self) {
-        let mut told = false;
+        let mut is_logged = false;
         loop {
             match self.try_take().await {
                 Ok(true) => return,
-                Ok(false) if !told => {
+                Ok(false) if !is_logged => {
                     tracing::info!("another replica is the leader; waiting");
-                    told = true;
+                    is_logged = true;
                 }
                 Ok(false) => {}
                 Err(error) => tracing::warn!("cannot take the Lease {NAME}: {error:#}"),
@@ -130,7 +130,7 @@ impl Election {
         self.seen = Some(seen);
         let old = lease.spec.take();
         let holder = old.as_ref().and_then(|spec| spec.holder_identity.as_deref());
-        if evaluate(holder, &self.me, unchanged) == Verdict::Wait {
+        if evaluate(holder, &self.me, unchanged) == LeaseAction::Wait {
             return Ok(false);
         }
         lease.spec = Some(self.spec(old.as_ref()));
@@ -169,11 +169,11 @@ mod tests {
     #[test]
     fn a_lease_is_taken_only_when_nobody_uses_it() {
         let fresh = Duration::from_secs(14);
-        assert_eq!(evaluate(None, "a", Duration::ZERO), Verdict::Take);
-        assert_eq!(evaluate(Some(""), "a", Duration::ZERO), Verdict::Take);
-        assert_eq!(evaluate(Some("a"), "a", fresh), Verdict::Take);
-        assert_eq!(evaluate(Some("b"), "a", fresh), Verdict::Wait);
-        assert_eq!(evaluate(Some("b"), "a", DURATION), Verdict::Take);
+        assert_eq!(evaluate(None, "a", Duration::ZERO), LeaseAction::Take);
+        assert_eq!(evaluate(Some(""), "a", Duration::ZERO), LeaseAction::Take);
+        assert_eq!(evaluate(Some("a"), "a", fresh), LeaseAction::Take);
+        assert_eq!(evaluate(Some("b"), "a", fresh), LeaseAction::Wait);
+        assert_eq!(evaluate(Some("b"), "a", DURATION), LeaseAction::Take);
         // The old holder must stop before another replica can acquire the Lease.
         assert!(GIVE_UP + INTERVAL < DURATION);
     }

@@ -4,6 +4,7 @@
 //! `reconcile` do the IO.
 
 pub mod act;
+pub mod api_error;
 pub mod applied;
 pub mod backup;
 pub mod cluster;
@@ -12,7 +13,6 @@ pub mod consul;
 pub mod controller;
 pub mod coredns;
 pub mod custom_resources;
-pub mod departed;
 pub mod diagnosis;
 pub mod dns;
 pub mod events;
@@ -30,11 +30,11 @@ pub mod operation;
 pub mod outside_callers;
 pub mod ownership;
 pub mod reconcile;
-pub mod refusal;
-pub mod release;
+pub mod removed_nodes;
 pub mod resources;
 pub mod secrets;
-pub mod stop;
+pub mod shutdown;
 pub mod sync;
+pub mod uninstall;
 pub mod volumes;
 pub mod webhook;

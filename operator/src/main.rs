@@ -15,9 +15,9 @@ use operator::cluster::build::Defaults;
 use operator::controller::{self, Scope};
 use operator::lease::Election;
 use operator::metrics::Metrics;
-use operator::release::release_all;
 use operator::resources::ResourceContext;
-use operator::{custom_resources, health, manifest, node_data, stop, webhook};
+use operator::uninstall::release_all;
+use operator::{custom_resources, health, manifest, node_data, shutdown, webhook};
 use operator_api::crds;
 use operator_api::names::{MANAGER, USER};
 use serde::Serialize;
@@ -95,10 +95,10 @@ fn dispatch(arguments: Vec<String>) -> Result<()> {
         return Ok(());
     }
     if command == "give" {
-        let (path, created, kept_since) = (arguments.next(), arguments.next(), arguments.next());
+        let (path, created, valid_since) = (arguments.next(), arguments.next(), arguments.next());
         let path = path.context("give needs a directory")?;
-        if let (Some(created), Some(kept_since)) = (created, kept_since) {
-            node_data::take_over(Path::new(&path), &created, &kept_since)
+        if let (Some(created), Some(valid_since)) = (created, valid_since) {
+            node_data::take_over(Path::new(&path), &created, &valid_since)
                 .with_context(|| format!("cannot prepare {path}"))?;
         }
         let user = u32::try_from(USER).ok();
@@ -186,7 +186,7 @@ async fn run(options: Options) -> Result<()> {
     tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).init();
     let defaults = Defaults { image: image(options.image)?, version: env!("CARGO_PKG_VERSION").to_owned() };
     let client = connect().await?;
-    stop::listen().context("cannot listen for signals")?;
+    shutdown::listen().context("cannot listen for signals")?;
     let metrics = Arc::new(Metrics::default());
     let scope = Scope { namespace: options.namespace, defaults };
     // Its configuration applies to all namespaces.
@@ -194,13 +194,13 @@ async fn run(options: Options) -> Result<()> {
     tokio::select! {
         result = health::serve(&options.health_address, Arc::clone(&metrics)) => result,
         result = webhook::serve(client.clone(), webhook.clone(), scope.defaults.clone()) => result,
-        result = Box::pin(work(client.clone(), scope.clone(), (options.lease_namespace, webhook), metrics)) => result,
+        result = Box::pin(run_controller(client.clone(), scope.clone(), (options.lease_namespace, webhook), metrics)) => result,
     }
 }
 
 /// Waits for the Lease, if one is configured, and then runs the controllers until the program is stopped. `lease` and `webhook` are
 /// the namespaces of the Lease and of the webhook's CA.
-async fn work(
+async fn run_controller(
     client: Client,
     scope: Scope,
     (lease, webhook): (Option<String>, Option<String>),
@@ -211,7 +211,7 @@ async fn work(
     if let Some(election) = &mut election {
         tokio::select! {
             () = election.win() => {}
-            () = stop::told() => return Ok(()),
+            () = shutdown::requested() => return Ok(()),
         }
     }
     if scope.namespace.is_none() {
@@ -222,10 +222,11 @@ async fn work(
     tracing::info!(version = scope.defaults.version, image = scope.defaults.image, "watching ConsulClusters");
     metrics.leads(true);
     // Reconciliations of clusters are completed first. The other controllers can be interrupted at any point.
-    let shell = Arc::new(ResourceContext::new(client.clone(), scope.defaults.image.clone(), scope.namespace.clone()));
+    let resources =
+        Arc::new(ResourceContext::new(client.clone(), scope.defaults.image.clone(), scope.namespace.clone()));
     let controller = Box::pin(async {
         let controllers =
-            async { tokio::join!(controller::run(client.clone(), scope, metrics), custom_resources::run(shell)) };
+            async { tokio::join!(controller::run(client.clone(), scope, metrics), custom_resources::run(resources)) };
         tokio::select! {
             _ = controllers => {}
             () = webhook::maintain_ca(&client, webhook) => {}

@@ -28,7 +28,7 @@ use crate::connect::{ConnectError, connect};
 use crate::node_access::{AccessError, IssuerCache, NodeAccess};
 use crate::outside_callers;
 use crate::resources::ResourceContext;
-use crate::resources::context::{REQUEUE_FAILED, work};
+use crate::resources::context::{REQUEUE_FAILED, run_controller};
 use crate::sync::watches::{Task, Watches};
 use crate::sync::{change_instances, read_instances};
 
@@ -65,7 +65,7 @@ struct Lists {
 }
 
 struct Context {
-    shell: Arc<ResourceContext>,
+    resources: Arc<ResourceContext>,
     watches: Watches,
     clusters: Store<ConsulCluster>,
     lists: Mutex<Option<Arc<Lists>>>,
@@ -76,7 +76,7 @@ struct Context {
 
 impl Context {
     /// Returns another cluster that already has a mesh: a pod can only take part in one.
-    fn rival(&self, cluster: &ConsulCluster) -> Option<String> {
+    fn other_mesh(&self, cluster: &ConsulCluster) -> Option<String> {
         let clusters = self.clusters.state();
         let first = with_mesh(clusters.iter().map(|other| &**other)).filter(|first| age(first) < age(cluster))?;
         Some(display_name(first))
@@ -118,18 +118,18 @@ pub(crate) fn with_mesh<'a>(clusters: impl IntoIterator<Item = &'a ConsulCluster
 }
 
 /// Runs the controller until the program is stopped.
-pub async fn run(shell: Arc<ResourceContext>) {
-    let (watches, woken) = Watches::new(Arc::clone(&shell));
+pub async fn run(resources: Arc<ResourceContext>) {
+    let (watches, woken) = Watches::new(Arc::clone(&resources));
     let woken = futures::stream::unfold(woken, |mut woken| async { woken.recv().await.map(|word| (word, woken)) });
-    let controller = Controller::new(shell.watched::<ConsulCluster>(), watcher::Config::default())
+    let controller = Controller::new(resources.watched::<ConsulCluster>(), watcher::Config::default())
         .with_config(Config::default().debounce(DEBOUNCE))
         .reconcile_all_on(woken);
     let clusters = controller.store();
     let (lists, issuers, clean) = (Mutex::default(), IssuerCache::default(), Mutex::default());
-    let context = Context { shell, watches, clusters, lists, issuers, clean };
+    let context = Context { resources, watches, clusters, lists, issuers, clean };
     let context = Arc::new(context);
     tokio::select! {
-        () = work(controller, reconcile, Arc::clone(&context)) => {}
+        () = run_controller(controller, reconcile, Arc::clone(&context)) => {}
         () = report_outside_callers(&context) => {}
     }
 }
@@ -143,7 +143,7 @@ async fn report_outside_callers(context: &Context) {
             let proxies =
                 proxies(&Names::of(&cluster), &pods).filter_map(|proxy| proxy.status.as_ref()?.pod_ip.clone());
             let proxies: Vec<String> = proxies.collect();
-            if let Err(error) = outside_callers::report(&context.shell.client, &cluster, &proxies, &pods).await {
+            if let Err(error) = outside_callers::report(&context.resources.client, &cluster, &proxies, &pods).await {
                 tracing::warn!("cannot report the callers from outside of the mesh: {error}");
             }
         }
@@ -153,17 +153,18 @@ async fn report_outside_callers(context: &Context) {
 async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::Result<Requeue> {
     let uid = cluster.uid().unwrap_or_default();
     let is_clean = || context.clean.lock().unwrap_or_else(PoisonError::into_inner).contains(&uid);
-    let rival = context.rival(&cluster).filter(|_| cluster.spec.mesh.enabled);
-    let is_enabled = cluster.spec.mesh.enabled && rival.is_none();
+    let other_mesh = context.other_mesh(&cluster).filter(|_| cluster.spec.mesh.enabled);
+    let is_enabled = cluster.spec.mesh.enabled && other_mesh.is_none();
     if cluster.spec.hibernate || cluster.spec.paused || cluster.metadata.deletion_timestamp.is_some() {
         return Ok(Requeue::await_change());
     }
     if !is_enabled && is_clean() {
-        return Ok(if rival.is_some() { Requeue::requeue(REQUEUE_SETTLED) } else { Requeue::await_change() });
+        return Ok(if other_mesh.is_some() { Requeue::requeue(REQUEUE_SETTLED) } else { Requeue::await_change() });
     }
-    if let Some(rival) = rival {
-        let note = format!("the pods already belong to the mesh of the ConsulCluster {rival}: disable one of them");
-        context.shell.event(&*cluster, EventType::Warning, "OtherMesh", &note).await;
+    if let Some(other_mesh) = other_mesh {
+        let note =
+            format!("the pods already belong to the mesh of the ConsulCluster {other_mesh}: disable one of them");
+        context.resources.event(&*cluster, EventType::Warning, "OtherMesh", &note).await;
     }
     let outcome = synchronize(&context, &cluster, is_enabled).await;
     context.note(uid, !is_enabled && outcome.is_ok());
@@ -176,7 +177,7 @@ async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::
     let is_lasting = matches!(error, MeshError::Access(AccessError::Keys(_)));
     if is_ready || is_lasting {
         let note = format!("cannot register the pods of the mesh: {error}");
-        context.shell.event(&*cluster, EventType::Warning, "MeshNotCurrent", &note).await;
+        context.resources.event(&*cluster, EventType::Warning, "MeshNotCurrent", &note).await;
     }
     Ok(Requeue::requeue(REQUEUE_FAILED))
 }
@@ -184,18 +185,21 @@ async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::
 /// Registers and deregisters pods, so that the catalog has exactly those of the mesh. With ACLs, the proxy of a node can get the
 /// certificate of a service before the first pod of this service is registered there, and until the last one is deregistered.
 async fn synchronize(context: &Context, cluster: &ConsulCluster, is_enabled: bool) -> Result<(), MeshError> {
-    let kube = &context.shell.client;
+    let kube = &context.resources.client;
     let consul = connect(kube, &Names::of(cluster)).await?;
-    let (pods, mut wanted) =
-        if is_enabled { wanted(context).await.ok_or(MeshError::NoFullList)? } else { <(Vec<_>, Instances)>::default() };
+    let (pods, mut desired) = if is_enabled {
+        desired(context).await.ok_or(MeshError::NoFullList)?
+    } else {
+        <(Vec<_>, Instances)>::default()
+    };
     if !cluster.spec.mesh.cni.enabled {
         // The node proxies remove their network plugin.
-        wanted.remove(mesh_pod::NAMESPACES);
+        desired.remove(mesh_pod::NAMESPACES);
     }
     let registered = read_instances(&consul, NODE, MESH).await?;
     let access = NodeAccess { kube, consul: &consul, cluster };
     if !is_enabled || !cluster.spec.acl.enabled {
-        change_instances(&consul, NODE, &wanted, &registered).await?;
+        change_instances(&consul, NODE, &desired, &registered).await?;
         if cluster.spec.acl.enabled {
             synchronize_tokens(kube, &consul, cluster, &pods).await?;
             access.remove().await?;
@@ -206,15 +210,15 @@ async fn synchronize(context: &Context, cluster: &ConsulCluster, is_enabled: boo
     // Nodes without services have a policy too, so that their proxies can log in.
     let nodes = proxies(&Names::of(cluster), &all).filter_map(|proxy| proxy.spec.as_ref()?.node_name.clone());
     let mut after: NodeServices = nodes.map(|node| (node, BTreeSet::new())).collect();
-    add_services(&mut after, &wanted);
+    add_services(&mut after, &desired);
     let mut before = after.clone();
     add_services(&mut before, &registered.0);
     let extended = access.ensure(&before, &context.issuers).await;
     if extended.is_err() {
         // New pods would have no certificate. The others stay current.
-        wanted.retain(|id, new| registered.0.get(id).is_some_and(|old| old.name == new.name));
+        desired.retain(|id, new| registered.0.get(id).is_some_and(|old| old.name == new.name));
     }
-    change_instances(&consul, NODE, &wanted, &registered).await?;
+    change_instances(&consul, NODE, &desired, &registered).await?;
     synchronize_tokens(kube, &consul, cluster, &pods).await?;
     extended?;
     if before != after {
@@ -237,14 +241,14 @@ async fn synchronize_tokens(
 }
 
 /// Returns all pods in the mesh with their instances; `None` while the initial lists are incomplete.
-async fn wanted(context: &Context) -> Option<(Vec<Arc<Pod>>, Instances)> {
+async fn desired(context: &Context) -> Option<(Vec<Arc<Pod>>, Instances)> {
     let services = context.watches.full_list().await?;
     let lists = Arc::clone(
         context
             .lists
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .get_or_insert_with(|| Arc::new(start_lists(&context.shell, &context.watches.waker()))),
+            .get_or_insert_with(|| Arc::new(start_lists(&context.resources, &context.watches.waker()))),
     );
     let ready = async {
         lists.pods.wait_until_ready().await.ok()?;
@@ -256,7 +260,7 @@ async fn wanted(context: &Context) -> Option<(Vec<Arc<Pod>>, Instances)> {
     tokio::time::timeout(LISTS_MAX, ready).await.ok()??;
     let namespaces: BTreeSet<String> = match &lists.namespaces {
         Some(namespaces) => namespaces.state().iter().map(|namespace| namespace.name_any()).collect(),
-        None => context.shell.namespace.iter().cloned().collect(),
+        None => context.resources.namespace.iter().cloned().collect(),
     };
     let mut pods = lists.pods.state();
     pods.retain(|pod| pod.namespace().is_some_and(|namespace| namespaces.contains(&namespace)));
@@ -264,14 +268,15 @@ async fn wanted(context: &Context) -> Option<(Vec<Arc<Pod>>, Instances)> {
     Some((pods, instances))
 }
 
-fn start_lists(shell: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {
+fn start_lists(resources: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {
     let (pods, writer) = reflector::store();
-    let events = watcher(shell.watched::<Pod>(), watcher::Config::default()).default_backoff().modify(shrink);
+    let events = watcher(resources.watched::<Pod>(), watcher::Config::default()).default_backoff().modify(shrink);
     let mut tasks = vec![notify(events.reflect(writer).map_ok(drop), wake)];
-    let namespaces = shell.namespace.is_none().then(|| {
+    let namespaces = resources.namespace.is_none().then(|| {
         let (namespaces, writer) = reflector::store();
         let labeled = watcher::Config::default().labels(&format!("{}={}", LABEL.0, LABEL.1));
-        let events = watcher(Api::<Namespace>::all(shell.client.clone()), labeled).default_backoff().reflect(writer);
+        let events =
+            watcher(Api::<Namespace>::all(resources.client.clone()), labeled).default_backoff().reflect(writer);
         tasks.push(notify(events.map_ok(drop), wake));
         namespaces
     });

@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use kube::api::{Api, ListParams};
 use kubernetes_catalog::node_access::{
-    AclChange, AclObjects, METHOD, NodeServices, ProxyAccount, auth_method, changes, present_policies, present_rules,
-    wanted,
+    AclChange, AclObjects, METHOD, NodeServices, ProxyAccount, auth_method, changes, desired, present_policies,
+    present_rules,
 };
 use model::Json;
 use operator_api::ConsulCluster;
@@ -100,7 +100,7 @@ impl NodeAccess<'_> {
             Some(_) => drop(self.consul.acl_put(&["auth-method", METHOD], &method, "").await?),
             None => drop(self.consul.acl_put(&["auth-method"], &method, "").await?),
         }
-        let (policies, rules) = wanted(&account, &self.cluster.spec.datacenter, services);
+        let (policies, rules) = desired(&account, &self.cluster.spec.datacenter, services);
         self.ensure_policies(&policies).await?;
         let present = self.consul.acl_read(&["binding-rules"], &[("authmethod", METHOD)], &consistent("")).await?;
         self.apply("binding-rule", changes(&rules, &present_rules(&present)), "").await
@@ -128,12 +128,12 @@ impl NodeAccess<'_> {
     }
 
     /// Policies belong to the primary datacenter. It is only asked if something must change, because it can be unreachable.
-    async fn ensure_policies(&self, wanted: &AclObjects) -> Result<(), AccessError> {
+    async fn ensure_policies(&self, desired: &AclObjects) -> Result<(), AccessError> {
         let federation = &self.cluster.spec.federation;
         let primary = federation.primary_datacenter.as_deref().filter(|_| federation.follows()).unwrap_or_default();
-        let mut found = changes(wanted, &self.policies("").await?);
+        let mut found = changes(desired, &self.policies("").await?);
         if !found.is_empty() && !primary.is_empty() {
-            found = changes(wanted, &self.policies(primary).await?);
+            found = changes(desired, &self.policies(primary).await?);
         }
         self.apply("policy", found, primary).await
     }

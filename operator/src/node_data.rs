@@ -6,20 +6,20 @@ use std::path::Path;
 /// File with the creation time of the cluster that the data belongs to.
 const MARK: &str = ".cluster-created";
 
-/// Deletes the data if it belongs to a cluster that was created before `kept_since`, and marks the directory with
+/// Deletes the data if it belongs to a cluster that was created before `valid_since`, and marks the directory with
 /// `created`, the creation time of the current cluster. Both are times in Kubernetes' format, which sort as text. Data
 /// without a mark is kept.
 ///
 /// # Errors
 /// Fails when the directory cannot be read or written.
-pub fn take_over(folder: &Path, created: &str, kept_since: &str) -> Result<(), Error> {
-    let mark = folder.join(MARK);
+pub fn take_over(dir: &Path, created: &str, valid_since: &str) -> Result<(), Error> {
+    let mark = dir.join(MARK);
     let before = match std::fs::read_to_string(&mark) {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         other => Some(other?),
     };
-    if before.is_some_and(|before| *before < *kept_since) {
-        for entry in std::fs::read_dir(folder)? {
+    if before.is_some_and(|before| *before < *valid_since) {
+        for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
             match entry.file_type()?.is_dir() {
                 true => std::fs::remove_dir_all(entry.path())?,
@@ -39,11 +39,11 @@ mod tests {
 
     #[test]
     fn data_of_a_deleted_cluster_is_not_reused() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let service = folder.path().join("services/web");
-        std::fs::create_dir(folder.path().join("services")).expect("created");
+        let dir = tempfile::tempdir().expect("a folder");
+        let service = dir.path().join("services/web");
+        std::fs::create_dir(dir.path().join("services")).expect("created");
         std::fs::write(&service, "{}").expect("written");
-        let start = |created, kept_since| take_over(folder.path(), created, kept_since).expect("taken over");
+        let start = |created, valid_since| take_over(dir.path(), created, valid_since).expect("taken over");
         // Data without a mark, followed by another pod of the same cluster.
         start(FIRST, FIRST);
         start(FIRST, FIRST);

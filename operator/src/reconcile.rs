@@ -23,13 +23,13 @@ use crate::cluster::status::{Outcome, failed, is_true, status};
 use crate::cluster::validate::validate;
 use crate::connect::{connect, management_token};
 use crate::controller::{Context, FAILURE_GRACE, ReconcileError};
-use crate::departed::find_departed;
 use crate::events::Reason;
 use crate::ownership::{own_data, release};
+use crate::removed_nodes::find_departed;
 use crate::resources::context::REQUEUE_FAILED;
 use crate::secrets::gossip::{KeyStep, next as next_key};
 use crate::secrets::shared::take_over;
-use crate::secrets::{Material, SecretError, Store, StoredSecrets, acl};
+use crate::secrets::{SecretError, SecretValues, Store, StoredSecrets, acl};
 use crate::volumes::grow;
 use crate::{dns, host_path};
 
@@ -61,32 +61,32 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
             None
         }
     };
-    let kept = match Box::pin(ensure_secrets(context, cluster, &names, request.as_ref(), now)).await {
+    let stored = match Box::pin(ensure_secrets(context, cluster, &names, request.as_ref(), now)).await {
         Err(error) if error.is_for_people() => {
             outcome.problems.push(error.to_string());
             StoredSecrets::default()
         }
         other => other?,
     };
-    outcome.certificates_expire = kept.expires;
-    let token = &kept.material.management;
+    outcome.certificates_expire = stored.expires;
+    let token = &stored.material.management;
     let mut observed = Box::pin(fetch(&context.client, &context.ids, &names, token)).await?;
     let mut decided = Plan { memory: memory.clone(), ..Plan::default() };
     if outcome.problems.is_empty() {
         release(context, cluster).await?;
         own_data(context, cluster, &observed).await?;
         outcome.storage = grow_volumes(context, cluster, &names, &observed).await?;
-        Box::pin(ensure_objects(context, cluster, &memory, &kept.material, &mut observed, &mut outcome)).await?;
+        Box::pin(ensure_objects(context, cluster, &memory, &stored.material, &mut observed, &mut outcome)).await?;
         outcome.core_dns = ensure_core_dns(context, cluster, &observed).await;
         if !cluster.spec.hibernate {
-            outcome.acl = ensure_acl(context, cluster, &names, &observed, &kept).await;
+            outcome.acl = ensure_acl(context, cluster, &names, &observed, &stored).await;
             decided = plan(&PlanSpec::of(cluster, request.clone(), now), &observed, &memory, now);
-            Box::pin(ensure_gossip_key(context, cluster, &kept, request.as_ref(), &mut decided, now)).await?;
+            Box::pin(ensure_gossip_key(context, cluster, &stored, request.as_ref(), &mut decided, now)).await?;
             remove_departed(context, cluster, &observed).await;
         }
-        outcome.gossip_since = kept.material.gossip.as_ref().map(|keys| keys.since.clone());
+        outcome.gossip_since = stored.material.gossip.as_ref().map(|keys| keys.since.clone());
     }
-    outcome.refused.extend(context.recall("action", cluster));
+    outcome.refused.extend(context.stored_messages("action", cluster));
     outcome.missing = missing_pods(context, cluster, &observed, &memory).await?;
     // The status is written before the action is executed, so that another operator knows what was in progress.
     let new = status(cluster, &context.defaults, &observed, &outcome, &decided, now);
@@ -108,7 +108,7 @@ async fn ensure_objects(
     context: &Context,
     cluster: &ConsulCluster,
     memory: &PlanState,
-    material: &Material,
+    material: &SecretValues,
     observed: &mut Observed,
     outcome: &mut Outcome,
 ) -> kube::Result<()> {
@@ -153,7 +153,7 @@ async fn client_data(context: &Context, input: &Input<'_>) -> Option<Result<(), 
             Err(error) => tracing::info!("cannot determine whether {namespace} allows hostPath volumes: {error}"),
         }
     }
-    Some(match context.recall(KEY, cluster).first() {
+    Some(match context.stored_messages(KEY, cluster).first() {
         Some(reason) if spec.client.data == ClientData::Auto => Err(format!(
             "services that are registered with a client agent are lost when its pod is replaced, because Kubernetes refuses \
              volumes of the node: {reason}"
@@ -175,7 +175,7 @@ async fn remove_departed(context: &Context, cluster: &ConsulCluster, observed: &
         Ok(found) => found,
         Err(error) => return tracing::debug!("cannot search for client agents of removed nodes: {error}"),
     };
-    let before = context.recall(KEY, cluster);
+    let before = context.stored_messages(KEY, cluster);
     for node in found.iter().filter(|node| before.contains(node)) {
         match consul.force_leave(node, false).await {
             Ok(()) => {
@@ -306,7 +306,7 @@ async fn ensure_acl(
     cluster: &ConsulCluster,
     names: &Names,
     observed: &Observed,
-    kept: &StoredSecrets,
+    stored: &StoredSecrets,
 ) -> Option<Result<(), String>> {
     if !cluster.spec.acl.enabled {
         return None;
@@ -326,32 +326,32 @@ async fn ensure_acl(
     if cluster.spec.federation.follows() {
         return Some(acl::arrived(&client).await);
     }
-    let kept = acl::ensure(&client, &kept.material.agent, cluster.spec.acl.anonymous).await;
-    Some(kept.map_err(|error| error.to_string()))
+    let stored = acl::ensure(&client, &stored.material.agent, cluster.spec.acl.anonymous).await;
+    Some(stored.map_err(|error| error.to_string()))
 }
 
 /// Executes the next step of a gossip key rotation, and completes requests to rotate keys and certificates.
 async fn ensure_gossip_key(
     context: &Context,
     cluster: &ConsulCluster,
-    kept: &StoredSecrets,
+    stored: &StoredSecrets,
     request: Option<&Request>,
     decided: &mut Plan,
     now: i64,
 ) -> Result<(), ReconcileError> {
     let names = &Names::of(cluster);
     let is_free = decided.action == Action::None && decided.memory.operation.is_none();
-    if let Some(request) = request.filter(|_| kept.is_fulfilled && decided.finished.is_none()) {
+    if let Some(request) = request.filter(|_| stored.is_fulfilled && decided.finished.is_none()) {
         let message = "all agents use the new keys or certificates".to_owned();
         let (id, finished_at) = (request.id.clone(), time_text(now));
         decided.finished = Some(RequestResult { id, succeeded: true, message, finished_at });
     }
-    let Some(keys) = kept.material.gossip.as_ref().filter(|_| !cluster.spec.federation.follows()) else {
+    let Some(keys) = stored.material.gossip.as_ref().filter(|_| !cluster.spec.federation.follows()) else {
         return Ok(());
     };
     let is_changing = !keys.others().is_empty();
     let is_ready = cluster.status.as_ref().is_some_and(|status| is_true(status, "Ready"));
-    if !(is_changing || kept.new_key.is_some() && is_free && is_ready) {
+    if !(is_changing || stored.new_key.is_some() && is_free && is_ready) {
         return Ok(());
     }
     let client = match connect(&context.client, names).await {
@@ -362,7 +362,7 @@ async fn ensure_gossip_key(
         }
     };
     let pools = if is_changing { client.keyring(0, false).await.unwrap_or_default() } else { Vec::new() };
-    let step = match next_key(keys, kept.new_key.as_deref(), &pools, &time_text(now)) {
+    let step = match next_key(keys, stored.new_key.as_deref(), &pools, &time_text(now)) {
         KeyStep::Done => return Ok(()),
         KeyStep::Wait => "AwaitServers",
         KeyStep::Write(mut written) => {
@@ -426,30 +426,30 @@ fn changes(old: &ConsulClusterStatus, new: &ConsulClusterStatus) -> Vec<(Reason,
         let found = status.conditions.iter().find(|one| one.type_ == type_ && one.status == "True");
         found.map(|one| one.message.clone())
     };
-    let mut told = Vec::new();
+    let mut messages = Vec::new();
     if let Some(leader) = new.leader.as_ref().filter(|leader| old.leader.as_ref() != Some(leader)) {
-        told.push((Reason::LeaderChanged, format!("{leader} leads")));
+        messages.push((Reason::LeaderChanged, format!("{leader} leads")));
     }
     if is_true(new, "Ready") && !is_true(old, "Ready") {
-        told.push((Reason::Ready, "every server and client agent is ready".to_owned()));
+        messages.push((Reason::Ready, "every server and client agent is ready".to_owned()));
     }
     if is_true(old, "Available") && !is_true(new, "Available") {
-        told.push((Reason::LeaderLost, "no server knows a leader".to_owned()));
+        messages.push((Reason::LeaderLost, "no server knows a leader".to_owned()));
     }
     if old.replicas != 0 && old.replicas != new.replicas {
-        told.push((Reason::Resized, format!("from {} to {} servers", old.replicas, new.replicas)));
+        messages.push((Reason::Resized, format!("from {} to {} servers", old.replicas, new.replicas)));
     }
     for (type_, reason) in [("Stalled", Reason::Stalled), ("QuorumLost", Reason::QuorumLost)] {
         if let Some(message) = message(new, type_).filter(|text| message(old, type_).as_ref() != Some(text)) {
-            told.push((reason, message));
+            messages.push((reason, message));
         }
     }
     if old.recovery.is_none() && new.recovery.is_some() {
-        told.push((Reason::QuorumRecovery, "continuing with the remaining servers".to_owned()));
+        messages.push((Reason::QuorumRecovery, "continuing with the remaining servers".to_owned()));
     }
     if let Some(ended) = new.last_request.as_ref().filter(|ended| old.last_request.as_ref() != Some(ended)) {
         let verb = if ended.succeeded { "done" } else { "not done" };
-        told.push((Reason::RequestEnded, format!("the request {} was {verb}: {}", ended.id, ended.message)));
+        messages.push((Reason::RequestEnded, format!("the request {} was {verb}: {}", ended.id, ended.message)));
     }
-    told
+    messages
 }

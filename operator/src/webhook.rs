@@ -14,7 +14,7 @@ use kube::{Client, Resource as _};
 use operator_api::ConsulCluster;
 use operator_api::names::{MANAGER, Names, PORT_GRPC, PORT_HTTP};
 use serde_json::{Value, json};
-use sidecar_injector::Settings;
+use sidecar_injector::InjectorSettings;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -103,14 +103,14 @@ impl Certificate {
 }
 
 /// Returns the settings for pods, or why they cannot join a mesh.
-async fn settings(client: &Client, defaults: &Defaults) -> Result<Settings, String> {
+async fn settings(client: &Client, defaults: &Defaults) -> Result<InjectorSettings, String> {
     let clusters = Api::<ConsulCluster>::all(client.clone()).list(&ListParams::default()).await;
     let clusters = clusters.map_err(|error| format!("cannot list the ConsulClusters: {error}"))?;
     let cluster = with_mesh(&clusters.items)
         .ok_or("no ConsulCluster has a mesh: set spec.mesh.enabled, or remove the annotation that asks for Envoy")?;
     let (spec, names) = (&cluster.spec, Names::of(cluster));
     let agent = format!("{}.{}.svc", names.agent_service(), names.namespace);
-    Ok(Settings {
+    Ok(InjectorSettings {
         agent_image: pods::image(spec, defaults),
         envoy_image: spec.mesh.envoy_image.clone(),
         pull_policy: json!(spec.image.pull_policy).as_str().unwrap_or_default().to_owned(),

@@ -12,16 +12,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use tests::pki::Authority;
+use tests::pki::TestCa;
 use tests::{Agent, LoopbackAddress, Program, Running, eventually, http, text_of};
 
 /// Timeout for a program to notice a change.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the directory of the fetched programs.
 fn programs() -> PathBuf {
-    let folder = std::env::var_os("CONCORD_CLIENTS").map(PathBuf::from);
-    folder.expect("CONCORD_CLIENTS is not set: run `cargo xtask test clients`")
+    let dir = std::env::var_os("CONCORD_CLIENTS").map(PathBuf::from);
+    dir.expect("CONCORD_CLIENTS is not set: run `cargo xtask test clients`")
 }
 
 /// A server with the service `web` on port 8080, whose check is set by the test.
@@ -49,7 +49,7 @@ impl Service {
     fn set(&self, verb: &str) {
         self.agent.put(&format!("/v1/agent/check/{verb}/service:web"), "");
         let wanted = if verb == "pass" { "passing" } else { "critical" };
-        eventually("the catalog follows", PATIENCE, || {
+        eventually("the catalog follows", TIMEOUT, || {
             let rows = self.agent.get_json("/v1/health/checks/web");
             if rows[0]["Status"] == wanted { Ok(()) } else { Err(rows.to_string()) }
         });
@@ -72,26 +72,26 @@ fn run(command: &mut Command) -> String {
 #[test]
 fn prometheus_discovers_a_service() {
     let service = Service::start();
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary folder");
     let own = LoopbackAddress::free().port(9090);
     let config = format!(
         "scrape_configs:\n- job_name: web\n  scrape_interval: 1h\n  consul_sd_configs:\n  - server: {}\n    \
          services: [web]\n    refresh_interval: 1s\n",
         service.api()
     );
-    fs::write(folder.path().join("prometheus.yml"), config).expect("a file");
-    let log = folder.path().join("log");
+    fs::write(dir.path().join("prometheus.yml"), config).expect("a file");
+    let log = dir.path().join("log");
     let mut command = Command::new(programs().join("prometheus"));
-    command.current_dir(folder.path()).arg("--config.file=prometheus.yml").arg("--storage.tsdb.path=data");
+    command.current_dir(dir.path()).arg("--config.file=prometheus.yml").arg("--storage.tsdb.path=data");
     let _prometheus = Running::start(command.arg(format!("--web.listen-address={own}")), &log);
     let sees = |wanted: Option<&str>| {
-        eventually(&format!("Prometheus sees {wanted:?}"), PATIENCE, || {
-            let answer = http::request(own, "GET", "/api/v1/targets", &[], b"");
-            let answer = answer.map_err(|error| format!("{error}\n{}", text_of(&log)))?;
-            if answer.status != 200 {
-                return Err(answer.text());
+        eventually(&format!("Prometheus sees {wanted:?}"), TIMEOUT, || {
+            let response = http::request(own, "GET", "/api/v1/targets", &[], b"");
+            let response = response.map_err(|error| format!("{error}\n{}", text_of(&log)))?;
+            if response.status != 200 {
+                return Err(response.text());
             }
-            let targets = answer.json()["data"]["activeTargets"].clone();
+            let targets = response.json()["data"]["activeTargets"].clone();
             let labels = &targets[0]["discoveredLabels"];
             let health = labels["__meta_consul_health"].as_str();
             let address = labels["__meta_consul_service_address"].as_str();
@@ -109,8 +109,8 @@ fn prometheus_discovers_a_service() {
 #[test]
 fn haproxy_follows_srv_records() {
     let service = Service::start();
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let (socket, log) = (folder.path().join("socket"), folder.path().join("log"));
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let (socket, log) = (dir.path().join("socket"), dir.path().join("log"));
     let config = format!(
         "global\n  stats socket {} level admin\n\
          defaults\n  mode tcp\n  timeout connect 1s\n  timeout client 1s\n  timeout server 1s\n\
@@ -120,19 +120,19 @@ fn haproxy_follows_srv_records() {
         socket.display(),
         service.agent.address().port(8600)
     );
-    let file = folder.path().join("haproxy.cfg");
+    let file = dir.path().join("haproxy.cfg");
     fs::write(&file, config).expect("a file");
     let _haproxy = Running::start(Command::new("haproxy").arg("-db").arg("-f").arg(&file), &log);
     let sees = |wanted: &str| {
-        eventually(&format!("HAProxy's servers are {wanted:?}"), PATIENCE, || {
-            let shown =
+        eventually(&format!("HAProxy's servers are {wanted:?}"), TIMEOUT, || {
+            let rendered =
                 stats(&socket, "show servers conn web").map_err(|error| format!("{error}\n{}", text_of(&log)))?;
-            let used: Vec<&str> = shown
+            let used: Vec<&str> = rendered
                 .lines()
                 .filter_map(|line| line.split_whitespace().nth(1))
                 .filter(|at| at.contains("127."))
                 .collect();
-            if used.join(" ") == wanted { Ok(()) } else { Err(shown.clone()) }
+            if used.join(" ") == wanted { Ok(()) } else { Err(rendered.clone()) }
         });
     };
     sees("127.9.8.7:8080");
@@ -163,17 +163,17 @@ fn stats(socket: &Path, command: &str) -> Result<String, String> {
 #[test]
 fn consul_template_renders_what_is_healthy() {
     let service = Service::start();
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let (template, result) = (folder.path().join("in.tpl"), folder.path().join("out"));
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let (template, result) = (dir.path().join("in.tpl"), dir.path().join("out"));
     let text = "{{range service \"web\"}}{{.Name}} {{.Address}}:{{.Port}}\n{{end}}{{keyOrDefault \"color\" \"none\"}}";
     fs::write(&template, text).expect("a file");
-    let log = folder.path().join("log");
+    let log = dir.path().join("log");
     let mut command = Command::new(programs().join("consul-template"));
     command.arg(format!("-consul-addr={}", service.api()));
     command.arg(format!("-template={}:{}", template.display(), result.display()));
     let _template = Running::start(&mut command, &log);
     let renders = |wanted: &str| {
-        eventually(&format!("the file is {wanted:?}"), PATIENCE, || {
+        eventually(&format!("the file is {wanted:?}"), TIMEOUT, || {
             let found = text_of(&result);
             if found == wanted { Ok(()) } else { Err(format!("{found:?}\n{}", text_of(&log))) }
         });
@@ -193,8 +193,8 @@ fn consul_template_renders_what_is_healthy() {
 /// files.
 struct Secured {
     agent: Agent,
-    authority: Authority,
-    _folder: tempfile::TempDir,
+    authority: TestCa,
+    _dir: tempfile::TempDir,
 }
 
 const TOKEN: &str = "5d9c3d3e-0e0f-4a6c-9d6a-6a1f2b3c4d5e";
@@ -204,11 +204,11 @@ const PASSWORD: &str = "changeit";
 impl Secured {
     fn start() -> Self {
         let address = LoopbackAddress::free();
-        let authority = Authority::new("the clients'");
+        let authority = TestCa::new("the clients'");
         authority.issue("server", &[&address.ip().to_string()], 2090);
         authority.issue("client", &["client.test"], 2090);
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let file = folder.path().join("secured.hcl");
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let file = dir.path().join("secured.hcl");
         let acl = format!(
             "enabled = true default_policy = \"deny\" tokens {{ initial_management = {TOKEN:?} agent = {TOKEN:?} }}"
         );
@@ -220,12 +220,12 @@ impl Secured {
         let file = format!("-config-file={}", file.display());
         let agent = Agent::start_at(&Program::ours(), address, &["-server", "-bootstrap-expect=1", "-node=n1", &file]);
         agent.wait_for_leader();
-        eventually("the token is there", PATIENCE, || {
+        eventually("the token is there", TIMEOUT, || {
             let headers = [("X-Consul-Token", TOKEN)];
-            let answer = http::request(address.port(8500), "GET", "/v1/acl/token/self", &headers, b"")?;
-            if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
+            let response = http::request(address.port(8500), "GET", "/v1/acl/token/self", &headers, b"")?;
+            if response.status == 200 { Ok(()) } else { Err(response.text()) }
         });
-        Self { agent, authority, _folder: folder }
+        Self { agent, authority, _dir: dir }
     }
 
     fn arguments(&self, files: &[&str]) -> Vec<String> {

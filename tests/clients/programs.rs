@@ -14,29 +14,29 @@ use serde_json::{Value, json};
 use tests::{Agent, LoopbackAddress, Program, Running, eventually, http, text_of};
 
 /// Timeout for programs that hang. A program that exits is detected immediately.
-const PATIENCE: Duration = Duration::from_secs(900);
+const TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Returns the path of a program.
 fn program(name: &str) -> PathBuf {
-    let folder = std::env::var_os("CONCORD_PROGRAMS").map(PathBuf::from);
-    folder.expect("CONCORD_PROGRAMS is not set: run `cargo xtask programs`").join(name)
+    let dir = std::env::var_os("CONCORD_PROGRAMS").map(PathBuf::from);
+    dir.expect("CONCORD_PROGRAMS is not set: run `cargo xtask programs`").join(name)
 }
 
 /// A running program and its output.
 struct Started {
     process: RefCell<Running>,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Started {
     fn new(command: &mut Command) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let process = Running::start(command.current_dir(folder.path()), &folder.path().join("log"));
-        Self { process: RefCell::new(process), folder }
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let process = Running::start(command.current_dir(dir.path()), &dir.path().join("log"));
+        Self { process: RefCell::new(process), dir }
     }
 
     fn output(&self) -> String {
-        text_of(&self.folder.path().join("log"))
+        text_of(&self.dir.path().join("log"))
     }
 
     /// Fails the test if the program has exited.
@@ -47,7 +47,7 @@ impl Started {
 
     /// Waits until a `GET` request to the program has the wanted response.
     fn wait_for_response(&self, address: std::net::SocketAddr, path: &str, fits: impl Fn(&http::Response) -> bool) {
-        eventually(path, PATIENCE, || {
+        eventually(path, TIMEOUT, || {
             self.assert_runs();
             let response = http::request(address, "GET", path, &[], b"")?;
             if fits(&response) { Ok(()) } else { Err(format!("{}\n{}", response.text(), self.output())) }
@@ -63,7 +63,7 @@ impl Started {
                 return;
             }
             self.assert_runs();
-            assert!(started.elapsed() < PATIENCE, "{path}: {}\n{}", response.text(), self.output());
+            assert!(started.elapsed() < TIMEOUT, "{path}: {}\n{}", response.text(), self.output());
             index = response.index();
         }
     }
@@ -190,7 +190,7 @@ fn go_kit_registers_and_discovers() {
     let service = r#"{"Name": "web", "Address": "127.9.8.7", "Port": 80, "Tags": ["v1"],
         "Check": {"TTL": "1h", "Status": "passing"}}"#;
     let sees = |wanted: &str| {
-        eventually(&format!("healthy instances {wanted:?}"), PATIENCE, || {
+        eventually(&format!("healthy instances {wanted:?}"), TIMEOUT, || {
             shop.assert_runs();
             let output = shop.output();
             let last = output.lines().filter_map(|line| line.strip_prefix("healthy=")).next_back();

@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tests::{Agent, LoopbackAddress, Program, eventually, http};
 
-use super::{PATIENCE, Running, programs, text_of};
+use super::{Running, TIMEOUT, programs, text_of};
 
 const KEY: &str = "AKIAIOSFODNN7EXAMPLE";
 const SECRET: &str = "a secret/with+signs=";
@@ -19,31 +19,31 @@ const SECRET: &str = "a secret/with+signs=";
 struct Gateway {
     _running: Running,
     address: SocketAddr,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Gateway {
     fn start() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let objects = folder.path().join("objects");
+        let dir = tempfile::tempdir().expect("a folder");
+        let objects = dir.path().join("objects");
         fs::create_dir_all(objects.join("backups")).expect("a bucket");
         let address = LoopbackAddress::free().port(8500);
         let mut command = Command::new(programs().join("versitygw"));
         command.args([&format!("--port={address}"), &format!("--access={KEY}"), &format!("--secret={SECRET}")]);
         command.args(["--region=eu-west-1", "--quiet", "posix", "--sidecar"]);
-        let beside = folder.path().join("sidecar");
+        let beside = dir.path().join("sidecar");
         fs::create_dir_all(&beside).expect("a folder");
         command.arg(&beside).arg(&objects);
-        let running = Running::start(&mut command, &folder.path().join("log"));
-        let log = folder.path().join("log");
-        eventually("the store", PATIENCE, || {
+        let running = Running::start(&mut command, &dir.path().join("log"));
+        let log = dir.path().join("log");
+        eventually("the store", TIMEOUT, || {
             http::request(address, "GET", "/", &[], b"").map(drop).map_err(|error| error + &text_of(&log))
         });
-        Self { _running: running, address, folder }
+        Self { _running: running, address, dir }
     }
 
     fn bucket(&self) -> PathBuf {
-        self.folder.path().join("objects/backups")
+        self.dir.path().join("objects/backups")
     }
 
     /// Returns a snapshot command for this store. The secret key is passed in the environment.
@@ -58,8 +58,8 @@ impl Gateway {
     }
 }
 
-fn snapshots(folder: &Path) -> Vec<String> {
-    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+fn snapshots(dir: &Path) -> Vec<String> {
+    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let mut names: Vec<String> =
         entries.filter_map(|entry| Some(entry.ok()?.file_name().to_string_lossy().into_owned())).collect();
     names.retain(|name| name.ends_with(".snap"));
@@ -67,7 +67,7 @@ fn snapshots(folder: &Path) -> Vec<String> {
     names
 }
 
-fn said(command: &mut Command) -> (bool, String) {
+fn printed(command: &mut Command) -> (bool, String) {
     let output = command.output().expect("it runs");
     let text = [&output.stdout[..], &output.stderr[..]].concat();
     (output.status.success(), String::from_utf8_lossy(&text).into_owned())
@@ -82,7 +82,7 @@ fn stop(child: &Child) {
 fn snapshots_go_to_a_bucket_and_the_oldest_go() {
     let gateway = Gateway::start();
     let server = Agent::server(&Program::ours(), &["-node=n1"]);
-    eventually("the server to be in its catalog", PATIENCE, || {
+    eventually("the server to be in its catalog", TIMEOUT, || {
         let node = server.get_json("/v1/catalog/node/n1");
         if node.is_null() { Err("not yet".to_owned()) } else { Ok(()) }
     });
@@ -92,7 +92,7 @@ fn snapshots_go_to_a_bucket_and_the_oldest_go() {
     let prefix = "-aws-s3-key-prefix=my snapshots/x+y";
     let scratch_flag = format!("-local-scratch-path={}", scratch.path().display());
 
-    let (is_ok, text) = said(gateway.command(&server, SECRET).args(["-interval=0", prefix, &scratch_flag]));
+    let (is_ok, text) = printed(gateway.command(&server, SECRET).args(["-interval=0", prefix, &scratch_flag]));
     assert!(is_ok && text.contains("Saved and verified snapshot s3://backups/my snapshots/x+y/consul-"), "{text}");
     fs::write(own.join("mine.snap"), "not theirs").expect("it is written");
 
@@ -100,7 +100,7 @@ fn snapshots_go_to_a_bucket_and_the_oldest_go() {
     let mut command = gateway.command(&server, SECRET);
     let mut running = Running::start(command.args(["-interval=200ms", prefix, &scratch_flag]), &log);
     let first = snapshots(&own)[0].clone();
-    let kept = eventually("the first to be removed", PATIENCE, || {
+    let retained = eventually("the first to be removed", TIMEOUT, || {
         let names: Vec<String> = snapshots(&own).into_iter().filter(|name| name != "mine.snap").collect();
         if names.len() == 2 && !names.contains(&first) {
             Ok(names)
@@ -117,7 +117,7 @@ fn snapshots_go_to_a_bucket_and_the_oldest_go() {
 
     server.put("/v1/kv/kept", "changed since");
     let newest = snapshots(&own).into_iter().rfind(|name| name != "mine.snap").expect("one is kept");
-    assert!(newest >= kept[1]);
+    assert!(newest >= retained[1]);
     assert_eq!(server.output_of(&["snapshot", "restore", &own.join(newest).to_string_lossy()]), "Restored snapshot\n");
     assert_eq!(server.request("GET", "/v1/kv/kept?raw", b"").expect("an answer").text(), "in the bucket");
 }
@@ -127,7 +127,7 @@ fn errors_of_the_store_are_reported() {
     let gateway = Gateway::start();
     let server = Agent::server(&Program::ours(), &["-node=n1"]);
     let refused = |secret: &str, more: &[&str]| {
-        let (is_ok, text) = said(gateway.command(&server, secret).arg("-interval=0").args(more));
+        let (is_ok, text) = printed(gateway.command(&server, secret).arg("-interval=0").args(more));
         assert!(!is_ok, "{text}");
         text
     };

@@ -13,10 +13,10 @@ use crate::kubectl::{text, wait_for};
 pub const READY_MAX: Duration = Duration::from_secs(120);
 
 /// Kinds of all objects of a cluster, except pods and volumes.
-const BELONGINGS: &str = "serviceaccounts,configmaps,secrets,services,statefulsets,daemonsets,poddisruptionbudgets";
+const OWNED_KINDS: &str = "serviceaccounts,configmaps,secrets,services,statefulsets,daemonsets,poddisruptionbudgets";
 
 /// Autopilot settings with which new servers are promoted soon, even if heartbeats are delayed on a busy machine.
-pub const PATIENT: &[&str] = &["-server-stabilization-time=2s", "-last-contact-threshold=5s"];
+pub const LONG_TIMEOUTS: &[&str] = &["-server-stabilization-time=2s", "-last-contact-threshold=5s"];
 
 /// Applies `cluster.yaml` and measures the time until the cluster is ready.
 pub fn becomes_ready(environment: &Environment) -> Result<()> {
@@ -25,7 +25,7 @@ pub fn becomes_ready(environment: &Environment) -> Result<()> {
     environment.kubectl.run(&["wait", "--for=condition=Ready", "consulcluster/consul", "--timeout=120s"])?;
     environment.measurements.ours("apply -> 3 servers, 3 clients, leader", seconds(start.elapsed()));
     let servers = ["exec", "consul-server-0", "--", "consul", "operator", "autopilot", "set-config"];
-    environment.kubectl.run(&[&servers[..], PATIENT].concat())?;
+    environment.kubectl.run(&[&servers[..], LONG_TIMEOUTS].concat())?;
     // Times in the Kubernetes API have a resolution of one second.
     let scheduled = server_pods(environment)?;
     let scheduled = scheduled.iter().filter_map(|pod| {
@@ -127,21 +127,21 @@ pub fn is_as_promised(environment: &Environment) -> Result<()> {
     let label = ["label", "--warnings-as-errors", "--dry-run=server", "namespace", "default", level];
     let warnings = kubectl.run(&label).err().map(|error| error.to_string()).unwrap_or_default();
     ensure!(warnings.contains("consul-client") && !warnings.contains("consul-server"), "{warnings}");
-    let children = kubectl.list(&[BELONGINGS, "-l", "app.kubernetes.io/instance=consul"])?;
-    let (owned, kept): (Vec<&Value>, Vec<&Value>) =
+    let children = kubectl.list(&[OWNED_KINDS, "-l", "app.kubernetes.io/instance=consul"])?;
+    let (owned, retained): (Vec<&Value>, Vec<&Value>) =
         children.iter().partition(|object| object["metadata"]["ownerReferences"][0]["kind"] == "ConsulCluster");
     let names = |objects: &[&Value]| objects.iter().map(|object| text(object, "/metadata/name")).collect::<Vec<_>>();
     ensure!(owned.len() == 13, "{} objects: {:?}", owned.len(), names(&owned));
     // Like the volumes, keys and certificates outlive the cluster.
     let secrets = ["consul-ca", "consul-client-tls", "consul-gossip", "consul-server-tls"];
-    ensure!(names(&kept) == secrets, "without an owner: {:?}", names(&kept));
+    ensure!(names(&retained) == secrets, "without an owner: {:?}", names(&retained));
     Ok(())
 }
 
 /// Changes and then deletes all objects of a cluster. The operator must restore them without affecting the agents.
 pub fn repairs_drift(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
-    let before = belongings(environment)?;
+    let before = owned_objects(environment)?;
     let agents = || -> Result<BTreeSet<String>> {
         let pods = kubectl.list(&["pods", "-l", "app.kubernetes.io/instance=consul"])?;
         Ok(pods.iter().map(|pod| text(pod, "/metadata/uid")).collect())
@@ -160,8 +160,8 @@ pub fn repairs_drift(environment: &Environment) -> Result<()> {
 }
 
 /// Returns the objects of the cluster, except pods and volumes, by `kind/name`.
-fn belongings(environment: &Environment) -> Result<BTreeMap<String, Value>> {
-    let all = environment.kubectl.list(&[BELONGINGS, "-l", "app.kubernetes.io/instance=consul"])?;
+fn owned_objects(environment: &Environment) -> Result<BTreeMap<String, Value>> {
+    let all = environment.kubectl.list(&[OWNED_KINDS, "-l", "app.kubernetes.io/instance=consul"])?;
     let named = |object: Value| (format!("{}/{}", text(&object, "/kind"), text(&object, "/metadata/name")), object);
     Ok(all.into_iter().map(named).collect())
 }
@@ -185,23 +185,28 @@ fn foreign_change(object: &Value) -> Value {
 /// Waits until all objects are restored, except for fields that Kubernetes sets.
 fn put_right(environment: &Environment, before: &BTreeMap<String, Value>) -> Result<()> {
     wait_for("everything put right", Duration::from_secs(120), || {
-        let now = belongings(environment)?;
+        let now = owned_objects(environment)?;
         for (name, old) in before {
             let new = now.get(name).with_context(|| format!("{name} is missing"))?;
-            ensure!(essence(new) == essence(old), "{name} is {} and was {}", essence(new), essence(old));
+            ensure!(
+                without_volatile_fields(new) == without_volatile_fields(old),
+                "{name} is {} and was {}",
+                without_volatile_fields(new),
+                without_volatile_fields(old)
+            );
         }
         Ok(Some(()))
     })
 }
 
-fn essence(object: &Value) -> Value {
-    let mut essence = object.clone();
-    essence["metadata"] = json!([object["metadata"]["labels"], object["metadata"]["ownerReferences"]]);
+fn without_volatile_fields(object: &Value) -> Value {
+    let mut without_volatile_fields = object.clone();
+    without_volatile_fields["metadata"] = json!([object["metadata"]["labels"], object["metadata"]["ownerReferences"]]);
     for chosen in ["clusterIP", "clusterIPs", "healthCheckNodePort"] {
-        essence["spec"][chosen] = Value::Null;
+        without_volatile_fields["spec"][chosen] = Value::Null;
     }
-    essence["status"] = Value::Null;
-    essence
+    without_volatile_fields["status"] = Value::Null;
+    without_volatile_fields
 }
 
 /// Formats a duration for the table.

@@ -35,12 +35,12 @@ pub fn register_and_resolve(environment: &Environment) -> Result<()> {
     let address = text(&pod, "/status/podIP");
     let service = format!(r#"{{"Name":"web","Port":8080,"Address":"{address}"}}"#);
     let start = Instant::now();
-    let answer = kubectl.shell("shell-test-node1", &put("consul-agent", "/v1/agent/service/register", &service))?;
-    ensure!(answer.contains(" 200 "), "register: {answer}");
+    let response = kubectl.shell("shell-test-node1", &put("consul-agent", "/v1/agent/service/register", &service))?;
+    ensure!(response.contains(" 200 "), "register: {response}");
     for name in ["web.service.consul", "consul.service.consul"] {
         wait_for(&format!("{name} in another pod"), RESOLVED_MAX, || {
-            let answer = kubectl.shell("shell-test-node2", &format!("nslookup -type=a {name}"))?;
-            Ok((name.starts_with("consul") || answer.contains(&address)).then_some(()))
+            let response = kubectl.shell("shell-test-node2", &format!("nslookup -type=a {name}"))?;
+            Ok((name.starts_with("consul") || response.contains(&address)).then_some(()))
         })?;
         if name.starts_with("web") {
             environment.measurements.ours("register in a pod -> resolved in another", seconds(start.elapsed()));

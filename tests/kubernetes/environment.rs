@@ -70,8 +70,8 @@ impl Environment {
         for arguments in looks {
             let text = self.kubectl.run(arguments).unwrap_or_else(|error| format!("{error:#}"));
             let lines: Vec<&str> = text.lines().collect();
-            let shown = &lines[lines.len().saturating_sub(120)..];
-            println!("$ kubectl {}\n{}\n", arguments.join(" "), shown.join("\n"));
+            let rendered = &lines[lines.len().saturating_sub(120)..];
+            println!("$ kubectl {}\n{}\n", arguments.join(" "), rendered.join("\n"));
         }
     }
 }

@@ -39,12 +39,12 @@ pub fn two_datacenters(environment: &Environment) -> Result<()> {
     environment.measurements.ours("two datacenters: apply -> both ready", seconds(start.elapsed()));
     on_their_own_nodes(environment)?;
     let world = World::of(environment)?;
-    world.asks_across(WEST)?;
+    world.query_across(WEST)?;
     limited_to_nodes(environment, WEST.0)?;
     world.west_goes_on_alone()?;
     kubectl.run(&["delete", "consulcluster", "consul", "-n", WEST.0, "--timeout=60s"])?;
     from_elsewhere(environment)?;
-    world.asks_across(FAR)?;
+    world.query_across(FAR)?;
     kubectl.run(&["delete", "consulcluster", "consul", "-n", FAR.0, "--timeout=60s"])?;
     kubectl.run(&["delete", "namespace", EAST.0, WEST.0, FAR.0, "--wait=false"])?;
     kubectl.run(&["label", "nodes", "--all", &format!("{SITE}-")]).map(drop)
@@ -156,7 +156,7 @@ impl<'a> World<'a> {
     }
 
     /// Checks the KV store and DNS of each datacenter through the other one.
-    fn asks_across(&self, other: (&str, &str)) -> Result<()> {
+    fn query_across(&self, other: (&str, &str)) -> Result<()> {
         self.sees(EAST, other, 1)?;
         self.sees(other, EAST, 1)?;
         for (here, there) in [(EAST, other), (other, EAST)] {
@@ -175,8 +175,8 @@ impl<'a> World<'a> {
         let name = format!("web.service.{}.consul", other.1);
         wait_for(&name, NOTICED_MAX, || {
             let question = format!("nslookup -type=a {name} {address}");
-            let answer = self.environment.kubectl.shell("shell-test-node1", &question)?;
-            ensure!(answer.contains("10.9.8.7"), "{answer}");
+            let response = self.environment.kubectl.shell("shell-test-node1", &question)?;
+            ensure!(response.contains("10.9.8.7"), "{response}");
             Ok(Some(()))
         })
     }
@@ -185,8 +185,8 @@ impl<'a> World<'a> {
     /// and both must reconnect afterwards.
     fn west_goes_on_alone(&self) -> Result<()> {
         let kubectl = &self.environment.kubectl;
-        let hibernate = |asleep: bool| {
-            let patch = json!({"spec": {"hibernate": asleep}}).to_string();
+        let hibernate = |hibernated: bool| {
+            let patch = json!({"spec": {"hibernate": hibernated}}).to_string();
             kubectl.run(&["patch", "consulcluster", "consul", "-n", EAST.0, "--type=merge", "-p", &patch])
         };
         hibernate(true)?;

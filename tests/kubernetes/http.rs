@@ -12,7 +12,7 @@ use crate::load::inside;
 /// Timeouts for a connection and for a response while servers fail, so that another one is asked soon.
 const IMPATIENT: [Duration; 2] = [Duration::from_millis(300), Duration::from_secs(3)];
 /// Timeouts for requests that must succeed.
-const PATIENT: [Duration; 2] = [Duration::from_secs(30); 2];
+const LONG_TIMEOUTS: [Duration; 2] = [Duration::from_secs(30); 2];
 
 /// Sends a request and returns the status and the body. Gives up early.
 pub fn request(method: &str, address: SocketAddr, path: &str, body: &str) -> Result<(u16, String)> {
@@ -32,10 +32,10 @@ fn request_within(
     // With HTTP/1.0, the response ends with the connection and is never chunked.
     let head = format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {}\r\n\r\n", body.len());
     stream.write_all(format!("{head}{body}").as_bytes())?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer)?;
-    let answer = String::from_utf8_lossy(&answer).into_owned();
-    let (head, body) = answer.split_once("\r\n\r\n").context("the answer has no end of head")?;
+    let mut reply = Vec::new();
+    stream.read_to_end(&mut reply)?;
+    let reply = String::from_utf8_lossy(&reply).into_owned();
+    let (head, body) = reply.split_once("\r\n\r\n").context("the answer has no end of head")?;
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).context("the answer has no status")?;
     let length = head.lines().find_map(|line| {
         let (name, value) = line.split_once(':')?;
@@ -59,7 +59,7 @@ pub fn print(method: &str, address: &str, path: &str) -> Result<()> {
 
 /// Prints the status and the body of a response to a request with a body, for [`send`].
 pub fn exchange(method: &str, address: &str, path: &str, body: &str) -> Result<()> {
-    let (status, body) = request_within(PATIENT, method, address.parse()?, path, body)?;
+    let (status, body) = request_within(LONG_TIMEOUTS, method, address.parse()?, path, body)?;
     print!("{status} {body}");
     Ok(())
 }

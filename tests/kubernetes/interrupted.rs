@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
-use crate::cluster::{PATIENT, READY_MAX, is_settled, management_token, seconds};
+use crate::cluster::{LONG_TIMEOUTS, READY_MAX, is_settled, management_token, seconds};
 use crate::environment::Environment;
+use crate::fault_injection::{Fault, FaultyOperator};
 use crate::kubectl::{text, wait_for};
 use crate::load::Load;
-use crate::trouble::{Trouble, Troubled};
 
 /// Namespace of the cluster; nothing else uses it.
 const NAMESPACE: &str = "troubled";
 /// Timeout for each change, which is longer because the operator is killed at every step.
-const PATIENCE: Duration = READY_MAX.saturating_mul(2);
+const TIMEOUT: Duration = READY_MAX.saturating_mul(2);
 /// Accessor ID of the anonymous token.
 const ANONYMOUS: &str = "00000000-0000-0000-0000-000000000002";
 
@@ -35,44 +35,44 @@ pub fn whole_life(environment: &Environment) -> Result<()> {
         })
     };
     operators("0")?;
-    let result = Patient { environment }.lives();
+    let result = ClusterUnderTest { environment }.lives();
     operators("2")?;
     result
 }
 
 /// The cluster under test.
-struct Patient<'a> {
+struct ClusterUnderTest<'a> {
     environment: &'a Environment,
 }
 
-impl Patient<'_> {
+impl ClusterUnderTest<'_> {
     fn lives(&self) -> Result<()> {
-        self.during(Trouble::Killed, "made", || {
+        self.during(Fault::Killed, "made", || {
             self.environment.kubectl.apply(&manifest().to_string())?;
             self.settled(1)
         })?;
         self.prepare()?;
-        self.under_load(Trouble::Killed, "three servers instead of one", || {
+        self.under_load(Fault::Killed, "three servers instead of one", || {
             self.patch(&json!({"replicas": 3}))?;
             self.settled(3)
         })?;
         let keys = self.keys()?;
         // No operator is running to notice it.
         self.environment.kubectl.run(&[&["delete", "secret", "-n", NAMESPACE], &KEYS[..]].concat())?;
-        self.under_load(Trouble::Killed, "its deleted keys put back", || {
-            wait_for("the keys", PATIENCE, || Ok((self.keys()? == keys).then_some(())))?;
+        self.under_load(Fault::Killed, "its deleted keys put back", || {
+            wait_for("the keys", TIMEOUT, || Ok((self.keys()? == keys).then_some(())))?;
             self.settled(3)
         })?;
-        self.under_load(Trouble::Refused, "every server restarted", || {
+        self.under_load(Fault::Refused, "every server restarted", || {
             let before = self.pods()?;
             self.patch(&json!({"extraConfig": {"raft_trailing_logs": 9000}}))?;
-            wait_for("new servers", PATIENCE, || {
+            wait_for("new servers", TIMEOUT, || {
                 let now = self.pods()?;
                 Ok(now.iter().all(|pod| !before.contains(pod)).then_some(()))
             })?;
             self.settled(3)
         })?;
-        self.under_load(Trouble::Doubled, "one server instead of three", || {
+        self.under_load(Fault::Doubled, "one server instead of three", || {
             self.patch(&json!({"replicas": 1}))?;
             self.settled(1)
         })?;
@@ -83,7 +83,7 @@ impl Patient<'_> {
     fn deleted(&self) -> Result<()> {
         let (kubectl, start) = (&self.environment.kubectl, Instant::now());
         kubectl.run(&["delete", "consulcluster", "consul", "-n", NAMESPACE, "--timeout=10s"])?;
-        wait_for("nothing left", PATIENCE, || {
+        wait_for("nothing left", TIMEOUT, || {
             let left = kubectl.run(&["get", "pods,pvc,secrets,statefulsets", "-n", NAMESPACE, "-o", "name"])?;
             ensure!(left.trim().is_empty(), "left behind: {left}");
             Ok(Some(()))
@@ -93,24 +93,24 @@ impl Patient<'_> {
     }
 
     /// Runs `act` while the operator fails, and records the number of failures.
-    fn during(&self, trouble: Trouble, what: &str, act: impl FnOnce() -> Result<()>) -> Result<()> {
+    fn during(&self, trouble: Fault, what: &str, act: impl FnOnce() -> Result<()>) -> Result<()> {
         let start = Instant::now();
-        let troubled = Troubled::start(self.environment, trouble, NAMESPACE)?;
+        let operator = FaultyOperator::start(self.environment, trouble, NAMESPACE)?;
         act()?;
         let time = seconds(start.elapsed());
-        let report = troubled.stop()?;
-        ensure!(trouble == Trouble::Doubled || report.troubles > 0, "the operator had no trouble: {report:?}");
-        let (troubles, starts) = (report.troubles, report.starts);
+        let report = operator.stop()?;
+        ensure!(trouble == Fault::Doubled || report.faults > 0, "the operator had no trouble: {report:?}");
+        let (faults, starts) = (report.faults, report.starts);
         let how = match trouble {
-            Trouble::Killed => format!("operator killed {troubles}x"),
-            Trouble::Refused => format!("{troubles} requests refused"),
-            Trouble::Doubled => format!("{starts} operators at once"),
+            Fault::Killed => format!("operator killed {faults}x"),
+            Fault::Refused => format!("{faults} requests refused"),
+            Fault::Doubled => format!("{starts} operators at once"),
         };
         self.environment.measurements.ours(&format!("{how}: {what}"), time);
         Ok(())
     }
 
-    fn under_load(&self, trouble: Trouble, what: &str, act: impl FnOnce() -> Result<()>) -> Result<()> {
+    fn under_load(&self, trouble: Fault, what: &str, act: impl FnOnce() -> Result<()>) -> Result<()> {
         let service = self.environment.kubectl.get(&["service", "consul", "-n", NAMESPACE])?;
         let address = format!("{}:8500", text(&service, "/spec/clusterIP"));
         let load = Load::start(&self.environment.node_namespace, &address)?;
@@ -142,15 +142,15 @@ impl Patient<'_> {
     /// Returns the gossip key and the tokens. The private key of the CA is only stored in its Secret, so it is replaced
     /// by a new one.
     fn keys(&self) -> Result<Vec<String>> {
-        let key = |(name, place): (&str, &str)| {
-            Ok(text(&self.environment.kubectl.get(&["secret", name, "-n", NAMESPACE])?, place))
+        let key = |(name, location): (&str, &str)| {
+            Ok(text(&self.environment.kubectl.get(&["secret", name, "-n", NAMESPACE])?, location))
         };
         [(KEYS[0], "/data/key"), (KEYS[2], "/data/token"), (KEYS[3], "/data/token")].into_iter().map(key).collect()
     }
 
     /// Waits until the cluster has the wanted number of servers and no operation in progress.
     fn settled(&self, count: usize) -> Result<()> {
-        wait_for(&format!("{count} servers, ready"), PATIENCE, || {
+        wait_for(&format!("{count} servers, ready"), TIMEOUT, || {
             let cluster = self.cluster()?;
             ensure!(is_settled(&cluster, self.pods()?.len(), count), "{}", cluster["status"]);
             Ok(Some(()))
@@ -166,7 +166,7 @@ impl Patient<'_> {
             let exec = ["exec", "-n", NAMESPACE, "consul-server-0", "--", "consul"];
             kubectl.run(&[&exec[..], arguments, &[&token]].concat())
         };
-        consul(&[&["operator", "autopilot", "set-config"], PATIENT].concat())?;
+        consul(&[&["operator", "autopilot", "set-config"], LONG_TIMEOUTS].concat())?;
         consul(&["acl", "policy", "create", "-name=writers", "-rules=key_prefix \"\" { policy = \"write\" }"])?;
         consul(&["acl", "token", "update", &format!("-id={ANONYMOUS}"), "-merge-policies", "-policy-name=writers"])
             .map(drop)

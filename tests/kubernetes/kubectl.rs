@@ -81,17 +81,17 @@ fn note(start: Instant, what: &str) {
     }
 }
 
-/// Waits until `ask` returns a value. Errors count as "not yet"; the last one is reported after the timeout.
-pub fn wait_for<T>(what: &str, at_most: Duration, mut ask: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+/// Waits until `send_request` returns a value. Errors count as "not yet"; the last one is reported after the timeout.
+pub fn wait_for<T>(what: &str, at_most: Duration, mut send_request: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     let start = Instant::now();
     loop {
-        let answer = ask();
-        if let Ok(Some(value)) = answer {
+        let response = send_request();
+        if let Ok(Some(value)) = response {
             note(start, what);
             return Ok(value);
         }
         if start.elapsed() > at_most {
-            let reason = answer.err().map_or_else(String::new, |error| format!(": {error:#}"));
+            let reason = response.err().map_or_else(String::new, |error| format!(": {error:#}"));
             bail!("{what}: not so after {} s{reason}", at_most.as_secs());
         }
         std::thread::sleep(POLL);

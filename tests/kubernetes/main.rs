@@ -8,6 +8,7 @@ mod compare;
 mod discovery;
 mod environment;
 mod failures;
+mod fault_injection;
 mod federation;
 mod http;
 mod install;
@@ -22,7 +23,6 @@ mod mesh_cost;
 mod refusals;
 mod resources;
 mod sidecar;
-mod trouble;
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -79,7 +79,7 @@ fn main() -> ExitCode {
     let inside = match words.as_slice() {
         ["load", address] => Some(load::run(address)),
         ["calls", address] => Some(mesh_cost::call(address)),
-        ["trouble", order] => Some(trouble::run(order)),
+        ["trouble", order] => Some(fault_injection::run(order)),
         ["http", method, address, path] => Some(http::print(method, address, path)),
         ["exchange", method, address, path, body] => Some(http::exchange(method, address, path, body)),
         _ => None,

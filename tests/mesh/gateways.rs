@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tests::proxies::{RunningEnvoy, RunningProxy, connect, echo_at, http_at, register};
 use tests::{Agent, Program, eventually};
 
-use crate::{GRPC, PATIENCE, set_entry};
+use crate::{GRPC, TIMEOUT, set_entry};
 
 /// Name of the gateway's service.
 const EDGE: &str = "edge";
@@ -16,22 +16,22 @@ struct Edge {
     agent: Agent,
     gateway: RunningEnvoy,
     _api: RunningEnvoy,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Edge {
     fn start(kind: &str, entries: &[Value]) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary folder");
         let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
         http_at(agent.address().port(5000), "api");
         set_entry(&agent, &json!({"Kind": "service-defaults", "Name": "api", "Protocol": "http"}));
         entries.iter().for_each(|entry| set_entry(&agent, entry));
         register(&agent, "api", 5000, 21000, &[]);
-        let api = RunningEnvoy::start(&agent, "api", 19000, folder.path());
+        let api = RunningEnvoy::start(&agent, "api", 19000, dir.path());
         let address = agent.address().port(8444).to_string();
         let flags = ["-gateway", kind, "-register", "-service", EDGE, "-address", &address];
-        let gateway = RunningEnvoy::start_as(&agent, &flags, 19001, folder.path());
-        Self { agent, gateway, _api: api, folder }
+        let gateway = RunningEnvoy::start_as(&agent, &flags, 19001, dir.path());
+        Self { agent, gateway, _api: api, dir }
     }
 
     /// Requests a URL from the gateway. Returns the body and the status.
@@ -44,7 +44,7 @@ impl Edge {
     }
 
     fn until(&self, url: &str, flags: &[&str], wanted: &str) {
-        eventually(&format!("{url} answers {wanted:?}"), PATIENCE, || match self.get(url, flags) {
+        eventually(&format!("{url} answers {wanted:?}"), TIMEOUT, || match self.get(url, flags) {
             found if found == wanted => Ok(()),
             found => Err(format!("{found}\n{}", self.gateway.log())),
         });
@@ -52,7 +52,7 @@ impl Edge {
 
     /// Writes a certificate to a file. Returns its path.
     fn file(&self, certificate: &str) -> String {
-        let path = self.folder.path().join("ca.pem");
+        let path = self.dir.path().join("ca.pem");
         std::fs::write(&path, certificate).expect("a file");
         path.to_string_lossy().into_owned()
     }
@@ -79,7 +79,7 @@ fn an_ingress_gateway_exposes_services_by_host_name() {
     echo_at(edge.agent.address().port(5001));
     register(&edge.agent, "db", 5001, 21002, &[]);
     let _db = RunningProxy::start(&Program::ours(), &edge.agent, &["-sidecar-for", "db"]);
-    eventually("connections reach db", PATIENCE, || connect(edge.agent.address().port(9100)).map(drop));
+    eventually("connections reach db", TIMEOUT, || connect(edge.agent.address().port(9100)).map(drop));
 
     edge.agent.put("/v1/connect/intentions/exact?source=edge&destination=api", r#"{"Action": "deny"}"#);
     edge.until("http://api.ingress.consul:8080/x", &[], "RBAC: access denied 403");
@@ -121,7 +121,7 @@ fn an_api_gateway_follows_its_routes() {
 #[test]
 fn a_terminating_gateway_connects_services_of_the_mesh_with_others() {
     let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
-    let (address, folder) = (agent.address(), tempfile::tempdir().expect("a temporary folder"));
+    let (address, dir) = (agent.address(), tempfile::tempdir().expect("a temporary folder"));
     echo_at(address.port(5432));
     let database = json!({
         "Node": "legacy", "Address": address.to_string(), "NodeMeta": {"external-node": "true"},
@@ -131,15 +131,15 @@ fn a_terminating_gateway_connects_services_of_the_mesh_with_others() {
     set_entry(&agent, &json!({"Kind": "terminating-gateway", "Name": "exit", "Services": [{"Name": "db"}]}));
     let own = address.port(8444).to_string();
     let flags = ["-gateway", "terminating", "-register", "-service", "exit", "-address", &own];
-    let gateway = RunningEnvoy::start_as(&agent, &flags, 19001, folder.path());
+    let gateway = RunningEnvoy::start_as(&agent, &flags, 19001, dir.path());
     register(&agent, "web", 81, 21001, &[("db", 9001)]);
     let _web = RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for=web", "-log-level=err"]);
     let connected = || connect(address.port(9001)).map_err(|error| format!("{error}\n{}", gateway.log()));
-    drop(eventually("web reaches the database", PATIENCE, connected));
+    drop(eventually("web reaches the database", TIMEOUT, connected));
 
     let intention = json!({"Action": "deny"}).to_string();
     agent.put("/v1/connect/intentions/exact?source=web&destination=db", &intention);
-    eventually("the intention of the database decides", PATIENCE, || match connected() {
+    eventually("the intention of the database decides", TIMEOUT, || match connected() {
         Ok(_) => Err("web reaches it".to_owned()),
         Err(_) => Ok(()),
     });

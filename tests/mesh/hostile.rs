@@ -9,7 +9,7 @@ use tests::proxies::register;
 use tests::{Agent, Program};
 use xds::Kind;
 
-use crate::{GRPC, PATIENCE};
+use crate::{GRPC, TIMEOUT};
 
 /// Subscribes to all clusters. Returns their names, or the reason of the refusal.
 async fn clusters(agent: &Agent, proxy: &str, token: &str) -> Result<Vec<String>, String> {
@@ -18,7 +18,7 @@ async fn clusters(agent: &Agent, proxy: &str, token: &str) -> Result<Vec<String>
         stream.subscribe(Kind::Cluster, Vec::new())?;
         stream.next().await
     };
-    let response = tokio::time::timeout(PATIENCE, response).await.expect("a response");
+    let response = tokio::time::timeout(TIMEOUT, response).await.expect("a response");
     let response = response.map_err(|error: anyhow::Error| format!("{error:#}"))?;
     Ok(response.resources.into_iter().map(|resource| resource.name).collect())
 }
@@ -33,9 +33,9 @@ async fn invalid_requests_are_refused_with_their_reason() {
         tests::http::request(agent.address().port(8500), method, path, &headers, body.as_bytes())
     };
     let service = json!({"Name": "web", "Port": 80, "Connect": {"SidecarService": {}}}).to_string();
-    tests::eventually("the service is registered", PATIENCE, || {
-        let answer = authorized("PUT", "/v1/agent/service/register", &service)?;
-        if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
+    tests::eventually("the service is registered", TIMEOUT, || {
+        let response = authorized("PUT", "/v1/agent/service/register", &service)?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
     });
     assert_eq!(clusters(&agent, "web-sidecar-proxy", "root").await, Ok(vec!["local_app".to_owned()]));
     let mut stream =
@@ -48,7 +48,7 @@ async fn invalid_requests_are_refused_with_their_reason() {
             tests::http::request(agent.address().port(8500), "GET", path, &headers, b"").expect("a response")
         };
         // The agent may still list the stream of the first request, which this test closed.
-        tests::eventually("the proxies are listed", PATIENCE, || {
+        tests::eventually("the proxies are listed", TIMEOUT, || {
             let proxies = get("/v1/agent/connect/proxies").json();
             if proxies.as_array().map(Vec::len) == Some(listed) { Ok(()) } else { Err(proxies.to_string()) }
         });
@@ -78,7 +78,7 @@ async fn garbage_and_floods_end_only_their_own_connection() {
     served.next().await.expect("the clusters");
 
     let mut garbage = TcpStream::connect(address).expect("a connection");
-    garbage.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    garbage.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     garbage.write_all(&[0xff; 4096]).expect("a connection");
     // Whatever the agent sends, it closes the connection.
     let _ = garbage.read_to_end(&mut Vec::new());

@@ -9,12 +9,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
-use tests::pki::Authority;
+use tests::pki::TestCa;
 use tests::proxies::{RunningEnvoy, RunningProxy, connect, echo_at, http_at, register};
 use tests::{Agent, LoopbackAddress, Program, eventually, http};
 
 /// Longest that a change may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Setting of an agent that serves proxies.
 const GRPC: &str = "-grpc-port=8502";
 
@@ -23,32 +23,32 @@ struct Mesh {
     agent: Agent,
     api: RunningEnvoy,
     web: RunningEnvoy,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl Mesh {
     fn start() -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary folder");
         let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
         http_at(agent.address().port(5000), "api");
         set_entry(&agent, &json!({"Kind": "service-defaults", "Name": "api", "Protocol": "http"}));
         register(&agent, "api", 5000, 21000, &[]);
         register(&agent, "web", 81, 21001, &[("api", 9001)]);
-        let (api, web) = both(&agent, folder.path());
-        let mesh = Self { agent, api, web, _folder: folder };
+        let (api, web) = both(&agent, dir.path());
+        let mesh = Self { agent, api, web, _dir: dir };
         mesh.until("/", "200 api /");
         mesh
     }
 
     /// Calls `api` as `web`. Returns status and body.
     fn call(&self, path: &str) -> Result<String, String> {
-        let answer = http::request(self.agent.address().port(9001), "GET", path, &[], b"")?;
-        let text = answer.text();
-        Ok(if answer.status == 200 { format!("200 {text}") } else { answer.status.to_string() })
+        let response = http::request(self.agent.address().port(9001), "GET", path, &[], b"")?;
+        let text = response.text();
+        Ok(if response.status == 200 { format!("200 {text}") } else { response.status.to_string() })
     }
 
     fn until(&self, path: &str, wanted: &str) {
-        eventually(&format!("{path} answers {wanted}"), PATIENCE, || match self.call(path)? {
+        eventually(&format!("{path} answers {wanted}"), TIMEOUT, || match self.call(path)? {
             found if found == wanted => Ok(()),
             found => Err(found),
         });
@@ -64,8 +64,8 @@ impl Mesh {
     }
 }
 
-fn both(agent: &Agent, folder: &Path) -> (RunningEnvoy, RunningEnvoy) {
-    (RunningEnvoy::start(agent, "api", 19000, folder), RunningEnvoy::start(agent, "web", 19001, folder))
+fn both(agent: &Agent, dir: &Path) -> (RunningEnvoy, RunningEnvoy) {
+    (RunningEnvoy::start(agent, "api", 19000, dir), RunningEnvoy::start(agent, "web", 19001, dir))
 }
 
 fn set_entry(agent: &Agent, entry: &serde_json::Value) {
@@ -88,7 +88,7 @@ fn an_intention_and_a_new_certificate_change_no_listener() {
     let key = rcgen::KeyPair::generate().expect("a key").serialize_pem();
     let change = json!({"Provider": "consul", "Config": {"LeafCertTTL": "72h", "PrivateKey": key}});
     mesh.agent.put("/v1/connect/ca/configuration", &change.to_string());
-    eventually("the new certificate is used", PATIENCE, || match mesh.api.metric(metric)? {
+    eventually("the new certificate is used", TIMEOUT, || match mesh.api.metric(metric)? {
         now if now > before => Ok(()),
         now => Err(format!("{now} updates")),
     });
@@ -101,7 +101,7 @@ fn a_dry_run_counts_and_denies_nothing() {
     let mesh = Mesh::start();
     set_entry(&mesh.agent, &json!({"Kind": "proxy-defaults", "Name": "global", "AccessLogs": {"Enabled": true}}));
     set_intention(&mesh.agent, &json!({"Action": "deny", "DryRun": true}));
-    eventually("the request is counted and logged", PATIENCE, || {
+    eventually("the request is counted and logged", TIMEOUT, || {
         assert_eq!(mesh.call("/"), Ok("200 api /".to_owned()));
         match mesh.api.metric("http.public_listener.rbac.shadow_denied")? {
             0 => Err("no request was counted".to_owned()),
@@ -136,9 +136,9 @@ fn a_rejected_listener_is_sent_once_and_shown() {
         let api = proxies.as_array().and_then(|all| all.iter().find(|proxy| proxy["Service"] == "api").cloned());
         api.unwrap_or_default()["Rejected"].clone()
     };
-    eventually("the agent shows the reason", PATIENCE, || match rejected() {
-        shown if shown[0]["Type"] == "listener" && shown[0]["Reason"].to_string().contains("Lua") => Ok(()),
-        shown => Err(shown.to_string()),
+    eventually("the agent shows the reason", TIMEOUT, || match rejected() {
+        rendered if rendered[0]["Type"] == "listener" && rendered[0]["Reason"].to_string().contains("Lua") => Ok(()),
+        rendered => Err(rendered.to_string()),
     });
     // Another change reaches the proxy, and the rejected listener does not come with it.
     set_intention(&mesh.agent, &json!({"Action": "deny"}));
@@ -147,9 +147,9 @@ fn a_rejected_listener_is_sent_once_and_shown() {
     let mut repaired = defaults;
     repaired["EnvoyExtensions"] = json!([]);
     set_entry(&mesh.agent, &repaired);
-    eventually("nothing is rejected any more", PATIENCE, || match rejected() {
-        shown if shown == json!([]) => Ok(()),
-        shown => Err(shown.to_string()),
+    eventually("nothing is rejected any more", TIMEOUT, || match rejected() {
+        rendered if rendered == json!([]) => Ok(()),
+        rendered => Err(rendered.to_string()),
     });
 }
 
@@ -168,7 +168,7 @@ fn proxies_serve_without_their_agent_and_get_nothing_twice() {
     // A change proves that both are connected again.
     set_intention(&mesh.agent, &json!({"Action": "deny"}));
     mesh.until("/", "403");
-    eventually("both proxies are connected", PATIENCE, || {
+    eventually("both proxies are connected", TIMEOUT, || {
         match mesh.agent.get_json("/v1/agent/connect/proxies").as_array().map_or(0, Vec::len) {
             2 => Ok(()),
             other => Err(format!("{other} proxies")),
@@ -182,8 +182,8 @@ fn requests_follow_routes_splits_and_headers() {
     let mesh = Mesh::start();
     http_at(mesh.agent.address().port(5001), "beta");
     register(&mesh.agent, "beta", 5001, 21002, &[]);
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let _beta = RunningEnvoy::start(&mesh.agent, "beta", 19002, folder.path());
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let _beta = RunningEnvoy::start(&mesh.agent, "beta", 19002, dir.path());
     set_entry(&mesh.agent, &json!({"Kind": "service-defaults", "Name": "beta", "Protocol": "http"}));
     let all = json!([{"Weight": 100, "Service": "beta"}, {"Weight": 0, "Service": "api"}]);
     set_entry(&mesh.agent, &json!({"Kind": "service-defaults", "Name": "new", "Protocol": "http"}));
@@ -199,20 +199,20 @@ fn requests_follow_routes_splits_and_headers() {
 
 #[test]
 fn envoy_and_the_built_in_proxy_call_each_other() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary folder");
     let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
     echo_at(agent.address().port(5000));
     register(&agent, "behind-envoy", 5000, 21000, &[("behind-ours", 9000)]);
     register(&agent, "behind-ours", 5000, 21001, &[("behind-envoy", 9001)]);
-    let _envoy = RunningEnvoy::start(&agent, "behind-envoy", 19000, folder.path());
+    let _envoy = RunningEnvoy::start(&agent, "behind-envoy", 19000, dir.path());
     let _ours = RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for", "behind-ours", "-log-level=err"]);
     for port in [9000, 9001] {
-        eventually(&format!("a connection through port {port}"), PATIENCE, || connect(agent.address().port(port)));
+        eventually(&format!("a connection through port {port}"), TIMEOUT, || connect(agent.address().port(port)));
     }
     for (source, destination, port) in [("behind-envoy", "behind-ours", 9000), ("behind-ours", "behind-envoy", 9001)] {
         let path = format!("/v1/connect/intentions/exact?source={source}&destination={destination}");
         agent.put(&path, r#"{"Action": "deny"}"#);
-        eventually(&format!("{source} is denied"), PATIENCE, || match connect(agent.address().port(port)) {
+        eventually(&format!("{source} is denied"), TIMEOUT, || match connect(agent.address().port(port)) {
             Ok(_) => Err("a connection".to_owned()),
             Err(_) => Ok(()),
         });
@@ -221,8 +221,8 @@ fn envoy_and_the_built_in_proxy_call_each_other() {
 
 #[test]
 fn a_client_agent_configures_proxies_over_tls() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let authority = Authority::new("Test CA");
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let authority = TestCa::new("Test CA");
     let address = LoopbackAddress::free();
     authority.issue("client", &[&address.to_string()], 2100);
     let server = Agent::server(&Program::ours(), &["-node=n1"]);
@@ -235,8 +235,8 @@ fn a_client_agent_configures_proxies_over_tls() {
     let port = format!("https://{}", address.port(8503));
     let authorities = authority.path("ca.pem").display().to_string();
     let flags = ["-sidecar-for", "api", "-grpc-addr", &port, "-grpc-ca-file", &authorities];
-    let envoy = RunningEnvoy::start_as(&agent, &flags, 19000, folder.path());
-    eventually("the proxy listens", PATIENCE, || {
+    let envoy = RunningEnvoy::start_as(&agent, &flags, 19000, dir.path());
+    eventually("the proxy listens", TIMEOUT, || {
         let connected = std::net::TcpStream::connect(address.port(21000));
         connected.map(drop).map_err(|error| format!("{error}\n{}", envoy.log()))
     });
@@ -244,13 +244,13 @@ fn a_client_agent_configures_proxies_over_tls() {
 
 #[test]
 fn a_server_configures_proxies_over_tls() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary folder");
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
     http_at(agent.address().port(5000), "api");
     register(&agent, "api", 5000, 21000, &[]);
     let port = format!("https://{}", agent.address().port(8503));
-    let envoy = RunningEnvoy::start_as(&agent, &["-sidecar-for", "api", "-grpc-addr", &port], 19000, folder.path());
-    eventually("the proxy listens", PATIENCE, || {
+    let envoy = RunningEnvoy::start_as(&agent, &["-sidecar-for", "api", "-grpc-addr", &port], 19000, dir.path());
+    eventually("the proxy listens", TIMEOUT, || {
         let connected = std::net::TcpStream::connect(agent.address().port(21000));
         connected.map(drop).map_err(|error| format!("{error}\n{}", envoy.log()))
     });
@@ -258,14 +258,14 @@ fn a_server_configures_proxies_over_tls() {
 
 #[test]
 fn a_proxy_may_start_before_the_catalog_knows_it() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary folder");
     let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
     echo_at(agent.address().port(5000));
     register(&agent, "api", 5000, 21000, &[]);
-    let _api = RunningEnvoy::start(&agent, "api", 19000, folder.path());
+    let _api = RunningEnvoy::start(&agent, "api", 19000, dir.path());
     let ready = format!("-envoy-ready-bind-address={}", agent.address());
     let flags = ["-node-name=pods", "-proxy-id=web-1-proxy", "-wait=60s", &ready, "-envoy-ready-bind-port=21002"];
-    let envoy = RunningEnvoy::start_as(&agent, &flags, 19001, folder.path());
+    let envoy = RunningEnvoy::start_as(&agent, &flags, 19001, dir.path());
     let local = agent.address().to_string();
     let upstreams = json!([{"DestinationName": "api", "LocalBindAddress": local, "LocalBindPort": 9001}]);
     let proxy = json!({
@@ -279,13 +279,13 @@ fn a_proxy_may_start_before_the_catalog_knows_it() {
     let registration =
         |service: &serde_json::Value| json!({"Node": "pods", "Address": "127.0.0.1", "Service": service}).to_string();
     agent.put("/v1/catalog/register", &registration(&service));
-    eventually("the proxy is ready", PATIENCE, || {
-        let answer = http::request(agent.address().port(21002), "GET", "/ready", &[], b"");
-        let answer = answer.map_err(|error| format!("{error}\n{}", envoy.log()))?;
-        if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
+    eventually("the proxy is ready", TIMEOUT, || {
+        let response = http::request(agent.address().port(21002), "GET", "/ready", &[], b"");
+        let response = response.map_err(|error| format!("{error}\n{}", envoy.log()))?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
     });
-    eventually("an upstream", PATIENCE, || connect(agent.address().port(9001)));
+    eventually("an upstream", TIMEOUT, || connect(agent.address().port(9001)));
     service["Proxy"]["Upstreams"][0]["LocalBindPort"] = 9002.into();
     agent.put("/v1/catalog/register", &registration(&service));
-    eventually("an upstream on another port", PATIENCE, || connect(agent.address().port(9002)));
+    eventually("an upstream on another port", TIMEOUT, || connect(agent.address().port(9002)));
 }

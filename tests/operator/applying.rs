@@ -5,7 +5,7 @@ use operator::applied::Applied;
 use operator::cluster::apply::{Report, apply};
 use operator::cluster::build::{Defaults, Input, build};
 use operator::cluster::plan::PlanState;
-use operator::secrets::Material;
+use operator::secrets::SecretValues;
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
 use serde_json::{Value, json};
@@ -92,7 +92,7 @@ fn applied(world: &World, applied: &Applied, object: &Value) -> Report {
         names: Names::of(&cluster),
         defaults: &defaults,
         memory: &PlanState::default(),
-        material: &Material::default(),
+        material: &SecretValues::default(),
         dns_address: Some("10.96.0.53"),
         has_monitors: false,
         allows_host_path: true,
@@ -125,17 +125,17 @@ pub fn spellings(world: &World) {
             "apiVersion": "concord.dev/v1alpha1", "kind": "ConsulCluster",
             "metadata": {"name": format!("c{number}"), "namespace": NAMESPACE}, "spec": spec(number),
         });
-        let mut made = world.create(&object);
-        let first = applied(world, &known, &made);
+        let mut created = world.create(&object);
+        let first = applied(world, &known, &created);
         assert!(first.has_new_template && first.refused.is_empty() && first.failed.is_empty(), "{object}: {first:?}");
         let before = versions(world);
-        assert!(!applied(world, &known, &made).has_new_template, "{object}");
+        assert!(!applied(world, &known, &created).has_new_template, "{object}");
         // A restarted operator applies everything once more, without changing anything.
-        assert!(!applied(world, &Applied::default(), &made).has_new_template, "{object}");
+        assert!(!applied(world, &Applied::default(), &created).has_new_template, "{object}");
         assert_eq!(versions(world), before, "{object}");
         // A later change must be applied.
-        made["spec"]["server"]["podTemplate"]["metadata"]["annotations"]["a"] = "b".into();
-        assert!(applied(world, &known, &made).has_new_template, "{object}");
+        created["spec"]["server"]["podTemplate"]["metadata"]["annotations"]["a"] = "b".into();
+        assert!(applied(world, &known, &created).has_new_template, "{object}");
         let path = format!("/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/c{number}-server");
         let live = world.call("GET", &path, None).expect("a StatefulSet");
         assert_eq!(live["spec"]["template"]["metadata"]["annotations"]["a"], "b", "{object}");

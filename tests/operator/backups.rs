@@ -7,7 +7,7 @@ use serde_json::json;
 use tests::{eventually, http};
 
 use super::kubelet::run_pod;
-use super::world::{PATIENCE, Running, SERVER, World};
+use super::world::{Running, SERVER, TIMEOUT, World};
 
 const KEY: &str = "AKIAIOSFODNN7EXAMPLE";
 const SECRET: &str = "a secret/with+signs=";
@@ -16,7 +16,7 @@ const SCHEDULE: &str = "/apis/concord.dev/v1alpha1/namespaces/schedule/consulbac
 
 /// Starts an S3-compatible store with the bucket `backups`.
 fn start_store(world: &World) -> (Running, PathBuf) {
-    let (objects, beside) = (world.folder.path().join("objects"), world.folder.path().join("sidecar"));
+    let (objects, beside) = (world.dir.path().join("objects"), world.dir.path().join("sidecar"));
     let bucket = objects.join("backups");
     std::fs::create_dir_all(&bucket).expect("a bucket");
     std::fs::create_dir_all(&beside).expect("a folder");
@@ -24,9 +24,9 @@ fn start_store(world: &World) -> (Running, PathBuf) {
     let mut command = Command::new(program);
     command.args(["--port=127.0.0.1:9000", &format!("--access={KEY}"), &format!("--secret={SECRET}")]);
     command.args(["--region=eu-west-1", "--quiet", "posix", "--sidecar"]).arg(beside).arg(&objects);
-    let running = Running::start(&mut command, &world.folder.path().join("s3.log"));
+    let running = Running::start(&mut command, &world.dir.path().join("s3.log"));
     let address = "127.0.0.1:9000".parse().expect("an address");
-    eventually("the store", PATIENCE, || http::request(address, "GET", "/", &[], b""));
+    eventually("the store", TIMEOUT, || http::request(address, "GET", "/", &[], b""));
     (running, bucket)
 }
 
@@ -124,7 +124,7 @@ pub fn skipped(world: &World) {
     let status = world.wait_for(&schedule, "Ready", "BackupSkipped")["status"].clone();
     assert_eq!((&status["lastBackup"], status["skippedTime"].is_string()), (&json!("busy-1"), true), "{status}");
     let events = format!("/api/v1/namespaces/{namespace}/events");
-    eventually("an event about the skipped backup", PATIENCE, || {
+    eventually("an event about the skipped backup", TIMEOUT, || {
         let events = world.call("GET", &events, None)?.to_string();
         if events.contains("BackupSkipped") { Ok(()) } else { Err(events) }
     });
@@ -134,7 +134,7 @@ pub fn skipped(world: &World) {
 }
 
 pub fn end_schedule(world: &World) {
-    let name = eventually("a backup by schedule", PATIENCE * 2, || {
+    let name = eventually("a backup by schedule", TIMEOUT * 2, || {
         let status = world.call("GET", SCHEDULE, None)?["status"].clone();
         status["lastBackup"].as_str().map(str::to_owned).ok_or_else(|| status.to_string())
     });

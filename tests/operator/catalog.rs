@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::world::World;
 
-fn instances(answer: &tests::http::Response) -> Vec<(String, String)> {
-    let rows = answer.json().as_array().cloned().unwrap_or_default();
+fn instances(response: &tests::http::Response) -> Vec<(String, String)> {
+    let rows = response.json().as_array().cloned().unwrap_or_default();
     let row = |row: &Value| {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         (text(&row["Service"]["Address"]), text(&row["Checks"][0]["Status"]))
@@ -33,13 +33,13 @@ pub fn to_consul(world: &World) {
     world.create(&slice);
     let sync =
         world.ours(&namespace, "ConsulCatalogSync", "sync", json!({"toConsul": {"enabled": true, "tags": ["k8s"]}}));
-    let shown = |wanted: &'static [(&'static str, &'static str)]| {
-        world.consul_says("/v1/health/service/cart", |answer| {
-            let found = instances(answer);
+    let rendered = |wanted: &'static [(&'static str, &'static str)]| {
+        world.wait_for_consul("/v1/health/service/cart", |response| {
+            let found = instances(response);
             found.iter().map(|(address, status)| (&**address, &**status)).eq(wanted.iter().copied())
         });
     };
-    shown(&[("10.244.0.1", "passing"), ("10.244.0.2", "passing")]);
+    rendered(&[("10.244.0.1", "passing"), ("10.244.0.2", "passing")]);
     let row = world.consul("GET", "/v1/catalog/service/cart?tag=k8s", "").json()[0].clone();
     assert_eq!((&row["ServicePort"], &row["ServiceMeta"]["external-source"]), (&json!(8080), &json!("kubernetes")));
     let node = row["Node"].as_str().expect("a node").to_owned();
@@ -50,15 +50,15 @@ pub fn to_consul(world: &World) {
     assert_eq!(world.consul("PUT", "/v1/catalog/register", &foreign.to_string()).status, 200);
     let path = format!("/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices/cart-1");
     world.patch(&path, &json!({"endpoints": [endpoint("10.244.0.2", false), endpoint("10.244.0.3", true)]}));
-    shown(&[("10.244.0.2", "critical"), ("10.244.0.3", "passing")]);
+    rendered(&[("10.244.0.2", "critical"), ("10.244.0.3", "passing")]);
 
     // A restarted operator must not remove anything before it has complete lists, and must repair unwanted changes.
     world.restart_operator();
     let gone = json!({"Node": node, "ServiceID": format!("{namespace}/cart/10.244.0.3:8080")});
     assert_eq!(world.consul("PUT", "/v1/catalog/deregister", &gone.to_string()).status, 200);
-    shown(&[("10.244.0.2", "critical"), ("10.244.0.3", "passing")]);
+    rendered(&[("10.244.0.2", "critical"), ("10.244.0.3", "passing")]);
     world.delete(&sync);
-    shown(&[]);
+    rendered(&[]);
     assert_eq!(world.consul("GET", "/v1/catalog/service/theirs", "").json().as_array().map(Vec::len), Some(1));
 }
 
@@ -94,8 +94,8 @@ pub fn to_kubernetes(world: &World) {
     let slices = format!(
         "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices?labelSelector=kubernetes.io/service-name=db"
     );
-    let shown = |wanted: &[(&str, bool)]| {
-        tests::eventually(&format!("{wanted:?}"), super::world::PATIENCE, || {
+    let rendered = |wanted: &[(&str, bool)]| {
+        tests::eventually(&format!("{wanted:?}"), super::world::TIMEOUT, || {
             let list = world.call("GET", &slices, None)?;
             let endpoints = list["items"][0]["endpoints"].as_array().cloned().unwrap_or_default();
             let found = endpoints.iter().map(|it| (it["addresses"][0].as_str(), it["conditions"]["ready"].as_bool()));
@@ -103,9 +103,9 @@ pub fn to_kubernetes(world: &World) {
             if is_so { Ok(()) } else { Err(list.to_string()) }
         });
     };
-    shown(&[("192.0.2.10", true)]);
+    rendered(&[("192.0.2.10", true)]);
     register("192.0.2.11", "critical");
-    shown(&[("192.0.2.10", true), ("192.0.2.11", false)]);
+    rendered(&[("192.0.2.10", true), ("192.0.2.11", false)]);
     assert_eq!(world.consul("PUT", "/v1/catalog/deregister", r#"{"Node": "old-machine"}"#).status, 200);
     world.wait_gone(&format!("/api/v1/namespaces/{namespace}/services/db"));
     world.delete(&sync);

@@ -3,7 +3,7 @@
 use serde_json::json;
 use tests::eventually;
 
-use super::world::{PATIENCE, World};
+use super::world::{TIMEOUT, World};
 
 /// Path of an object whose Consul cluster does not exist.
 const LOST: &str = "/apis/concord.dev/v1alpha1/namespaces/lost/consulkvs/lost";
@@ -35,7 +35,8 @@ pub fn keys(world: &World) {
     let care = json!({"repairSeconds": 1});
     let plain = world.ours(&namespace, "ConsulKV", "plain", json!({"key": "app/color", "value": "blue", "care": care}));
     world.wait_for(&plain, "Ready", "Synced");
-    let says = |wanted: &'static str| world.consul_says("/v1/kv/app/color?raw", |answer| answer.text() == wanted);
+    let says =
+        |wanted: &'static str| world.wait_for_consul("/v1/kv/app/color?raw", |response| response.text() == wanted);
     says("blue");
     world.consul("PUT", "/v1/kv/app/color", "red");
     says("blue");
@@ -48,10 +49,10 @@ pub fn keys(world: &World) {
     let from = json!({"secret": {"name": "password", "key": "db"}});
     let spec = json!({"key": "app/password", "valueFrom": from, "flags": 7, "care": care});
     let secret = world.ours(&namespace, "ConsulKV", "secret", spec);
-    world.consul_says("/v1/kv/app/password?raw", |answer| answer.text() == "one");
+    world.wait_for_consul("/v1/kv/app/password?raw", |response| response.text() == "one");
     assert_eq!(world.consul("GET", "/v1/kv/app/password", "").json()[0]["Flags"], 7);
     world.patch(&format!("/api/v1/namespaces/{namespace}/secrets/password"), &json!({"stringData": {"db": "two"}}));
-    world.consul_says("/v1/kv/app/password?raw", |answer| answer.text() == "two");
+    world.wait_for_consul("/v1/kv/app/password?raw", |response| response.text() == "two");
 
     let spec = json!({"key": "app/stays", "value": "x", "care": {"deletion": "Retain"}});
     let stays = world.ours(&namespace, "ConsulKV", "stays", spec);
@@ -96,11 +97,11 @@ pub fn access(world: &World) {
 
     // The deleted token and the changed policy must be restored.
     assert_eq!(world.consul("DELETE", &format!("/v1/acl/token/{accessor}"), "").status, 200);
-    tests::eventually("the token is back", PATIENCE, || if may_write() { Ok(()) } else { Err("no".to_owned()) });
+    tests::eventually("the token is back", TIMEOUT, || if may_write() { Ok(()) } else { Err("no".to_owned()) });
     let id = world.consul("GET", "/v1/acl/policy/name/shop", "").json()["ID"].as_str().expect("an id").to_owned();
     let weaker = json!({"Name": "shop", "Rules": ""}).to_string();
     assert_eq!(world.consul("PUT", &format!("/v1/acl/policy/{id}"), &weaker).status, 200);
-    world.consul_says("/v1/acl/policy/name/shop", |answer| answer.json()["Rules"] == rules);
+    world.wait_for_consul("/v1/acl/policy/name/shop", |response| response.json()["Rules"] == rules);
 
     for path in [&token, &role, &policy] {
         world.delete(path);
@@ -125,15 +126,15 @@ pub fn mesh(world: &World) {
     let entry = world.ours(&namespace, "ConsulConfigEntry", "web", spec);
     let first = world.wait_for(&entry, "Ready", "Synced")["status"]["modifyIndex"].clone();
     let says = |protocol: &'static str| {
-        world.consul_says("/v1/config/service-defaults/web", |answer| {
-            answer.status == 200 && answer.json()["Protocol"] == protocol
+        world.wait_for_consul("/v1/config/service-defaults/web", |response| {
+            response.status == 200 && response.json()["Protocol"] == protocol
         });
     };
     says("http");
     let other = json!({"Kind": "service-defaults", "Name": "web", "Protocol": "grpc"}).to_string();
     assert_eq!(world.consul("PUT", "/v1/config", &other).status, 200);
     says("http");
-    eventually("the index of the repair", PATIENCE, || {
+    eventually("the index of the repair", TIMEOUT, || {
         let now = world.wait_for(&entry, "Ready", "Synced")["status"]["modifyIndex"].clone();
         if now.as_u64() > first.as_u64() { Ok(()) } else { Err(format!("{now} after {first}")) }
     });
@@ -142,15 +143,15 @@ pub fn mesh(world: &World) {
     let intention = world.ours(&namespace, "ConsulIntention", "db-web", spec);
     world.wait_for(&intention, "Ready", "Synced");
     let action = |wanted: &'static str| {
-        world.consul_says("/v1/connect/intentions", |answer| answer.json()[0]["Action"] == wanted);
+        world.wait_for_consul("/v1/connect/intentions", |response| response.json()[0]["Action"] == wanted);
     };
     action("deny");
     world.patch(&intention, &json!({"spec": {"action": "allow"}}));
     action("allow");
     let rule = json!({"action": "allow", "http": {"pathPrefix": "/api", "methods": ["GET"]}});
     world.patch(&intention, &json!({"spec": {"action": null, "permissions": [rule]}}));
-    world.consul_says("/v1/connect/intentions", |answer| {
-        answer.json()[0]["Permissions"][0]["HTTP"]["PathPrefix"] == "/api"
+    world.wait_for_consul("/v1/connect/intentions", |response| {
+        response.json()[0]["Permissions"][0]["HTTP"]["PathPrefix"] == "/api"
     });
     world.patch(&intention, &json!({"spec": {"action": "allow", "permissions": []}}));
     action("allow");
@@ -158,7 +159,7 @@ pub fn mesh(world: &World) {
     let spec = json!({"source": "web", "destination": "db", "action": "deny", "dryRun": true});
     let dry_run = world.ours(&namespace, "ConsulIntention", "trial", spec);
     world.wait_for(&dry_run, "Ready", "Synced");
-    world.consul_says("/v1/connect/intentions", |answer| answer.json()[0]["DryRun"] == true);
+    world.wait_for_consul("/v1/connect/intentions", |response| response.json()[0]["DryRun"] == true);
     world.delete(&dry_run);
     world.delete(&entry);
     assert_eq!(world.consul("GET", "/v1/config/service-defaults/web", "").status, 404);

@@ -6,7 +6,7 @@ use serde_json::json;
 use tests::eventually;
 
 use super::operations::{cluster, follow_restart};
-use super::world::{PATIENCE, SERVER, World};
+use super::world::{SERVER, TIMEOUT, World};
 
 pub fn plugin(world: &World) {
     let namespace = world.namespace("people");
@@ -26,18 +26,18 @@ pub fn plugin(world: &World) {
         "apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": "consul", "namespace": namespace},
         "subsets": [{"addresses": [{"ip": SERVER, "targetRef": target}], "ports": [{"name": "http", "port": 8500}]}],
     }));
-    eventually("the cluster's Service", PATIENCE, || {
+    eventually("the cluster's Service", TIMEOUT, || {
         world.call("GET", &format!("/api/v1/namespaces/{namespace}/services/consul"), None)
     });
 
-    let folder = tempfile::tempdir().expect("a folder");
-    let program = folder.path().join("kubectl-consul");
+    let dir = tempfile::tempdir().expect("a folder");
+    let program = dir.path().join("kubectl-consul");
     std::os::unix::fs::symlink(std::env::var_os("CONCORD_OPERATOR").expect("a program"), &program).expect("a link");
-    let file = folder.path().join("state.snap");
+    let file = dir.path().join("state.snap");
     let file = file.to_str().expect("text");
     let start = |words: &[&str]| {
         let mut command = Command::new(&program);
-        command.args(words).args(["-n", &namespace]).env("KUBECONFIG", world.folder.path().join("admin"));
+        command.args(words).args(["-n", &namespace]).env("KUBECONFIG", world.dir.path().join("admin"));
         command
     };
     let say = |words: &[&str]| {
@@ -50,7 +50,7 @@ pub fn plugin(world: &World) {
         assert!(is_ok, "{words:?}: {text}");
         text
     };
-    eventually("the operator to see the leader", PATIENCE, || {
+    eventually("the operator to see the leader", TIMEOUT, || {
         let status = fine(&["status"]);
         if status.contains("people/consul") && status.contains("consul-server-0") { Ok(()) } else { Err(status) }
     });
@@ -75,7 +75,7 @@ pub fn plugin(world: &World) {
     let ended = restart.wait_with_output().expect("it ends");
     assert!(ended.status.success() && String::from_utf8_lossy(&ended.stdout).contains("restart consul-server-0"));
 
-    let report = folder.path().join("report");
+    let report = dir.path().join("report");
     fine(&["report", report.to_str().expect("text")]);
     let read = |name: &str| std::fs::read_to_string(report.join(name)).expect("a file");
     assert!(read("cluster.yaml").contains("ConsulCluster") && read("raft.json").contains("consul-server-0"));

@@ -7,13 +7,13 @@ use std::process::Command;
 use serde_json::{Value, json};
 use tests::{Program, eventually};
 
-use super::world::{PATIENCE, World};
+use super::world::{TIMEOUT, World};
 
 /// Waits for a pod and runs it. Returns the output of its last container. `volume` is the directory for any volume of
 /// the pod.
 pub fn run_pod(world: &World, namespace: &str, name: &str, volume: &Path) -> String {
     let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
-    let pod = eventually(&format!("the pod {name}"), PATIENCE, || world.call("GET", &path, None));
+    let pod = eventually(&format!("the pod {name}"), TIMEOUT, || world.call("GET", &path, None));
     assert_eq!(pod["spec"]["securityContext"]["runAsNonRoot"], true);
     let (mut printed, mut phase) = (String::new(), "Succeeded");
     let mut statuses = json!({});
@@ -42,7 +42,7 @@ pub fn run_pod(world: &World, namespace: &str, name: &str, volume: &Path) -> Str
 
 /// Runs a container. Returns whether it succeeded, its output and its termination message.
 fn run_container(world: &World, namespace: &str, container: &Value, volume: &Path) -> (bool, String, String) {
-    let last_words = world.folder.path().join("last-words");
+    let last_words = world.dir.path().join("last-words");
     std::fs::write(&last_words, "").expect("written");
     let mounted = container["volumeMounts"][0]["mountPath"].as_str().expect("a mount");
     let here = |word: &Value| {
@@ -71,10 +71,10 @@ fn run_container(world: &World, namespace: &str, container: &Value, volume: &Pat
     }
     let output = command.output().expect("it runs");
     let printed = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned();
-    let mut said = std::fs::read_to_string(&last_words).expect("its last words");
-    if said.is_empty() && !output.status.success() {
+    let mut message = std::fs::read_to_string(&last_words).expect("its last words");
+    if message.is_empty() && !output.status.success() {
         // This implements `FallbackToLogsOnError`.
-        said.clone_from(&printed);
+        message.clone_from(&printed);
     }
-    (output.status.success(), printed, said)
+    (output.status.success(), printed, message)
 }

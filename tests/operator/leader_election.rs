@@ -6,7 +6,7 @@ use nix::sys::signal::{Signal, kill};
 use serde_json::{Value, json};
 use tests::eventually;
 
-use super::world::{PATIENCE, Running, World};
+use super::world::{Running, TIMEOUT, World};
 
 /// Namespace of the Lease.
 const NAMESPACE: &str = "agreement";
@@ -23,7 +23,7 @@ pub fn one_works(world: &World) {
     kill(first.id(), Signal::SIGSTOP).expect("it runs");
     holder_is(world, "second");
     kill(first.id(), Signal::SIGCONT).expect("it is there");
-    let status = eventually("the end of the first operator", PATIENCE, || {
+    let status = eventually("the end of the first operator", TIMEOUT, || {
         first.ended().ok_or_else(|| "it still works".to_owned())
     });
     assert!(!status.success(), "it must tell that it did not end as it should");
@@ -51,11 +51,11 @@ fn start(world: &World, name: &str) -> Running {
     let mut command: Command = world.operator();
     command.args(["--health-addr=127.0.0.1:0", &format!("--namespace={NAMESPACE}")]);
     command.arg(format!("--lease-namespace={NAMESPACE}")).env("HOSTNAME", name);
-    Running::start(&mut command, &world.folder.path().join(format!("{name}-operator.log")))
+    Running::start(&mut command, &world.dir.path().join(format!("{name}-operator.log")))
 }
 
 fn holder_is(world: &World, name: &str) {
-    eventually(&format!("the Lease of {name:?}"), PATIENCE, || {
+    eventually(&format!("the Lease of {name:?}"), TIMEOUT, || {
         let lease = world.call("GET", LEASE, None)?;
         let holder = lease["spec"]["holderIdentity"].as_str().unwrap_or_default();
         let is_right = if name.is_empty() { holder.is_empty() } else { holder.starts_with(name) };

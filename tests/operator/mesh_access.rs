@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tests::eventually;
 
 use super::operations::start_pod;
-use super::world::{MANAGEMENT, PATIENCE, World};
+use super::world::{MANAGEMENT, TIMEOUT, World};
 
 /// Creates a pod on a node and reports it as running.
 fn run_pod(world: &World, metadata: &Value, node: &str, address: &str) -> Value {
@@ -49,12 +49,12 @@ fn login(world: &World, namespace: &str, pod: &Value) -> Result<String, String> 
         "spec": {"audiences": [format!("concord/{namespace}/consul")], "boundObjectRef": bound},
     });
     let path = format!("/api/v1/namespaces/{namespace}/serviceaccounts/consul-mesh/token");
-    let made = world.call("POST", &path, Some(&request))?;
-    let body = json!({"AuthMethod": "concord-mesh", "BearerToken": made["status"]["token"]}).to_string();
-    let answer = world.consul_as("", "POST", "/v1/acl/login", &body);
-    match answer.status {
-        200 => Ok(answer.json()["SecretID"].as_str().expect("a token").to_owned()),
-        status => Err(format!("{status} {}", answer.text())),
+    let created = world.call("POST", &path, Some(&request))?;
+    let body = json!({"AuthMethod": "concord-mesh", "BearerToken": created["status"]["token"]}).to_string();
+    let response = world.consul_as("", "POST", "/v1/acl/login", &body);
+    match response.status {
+        200 => Ok(response.json()["SecretID"].as_str().expect("a token").to_owned()),
+        status => Err(format!("{status} {}", response.text())),
     }
 }
 
@@ -62,7 +62,7 @@ fn login(world: &World, namespace: &str, pod: &Value) -> Result<String, String> 
 fn allows(world: &World, token: &str, allowed: &[&str], denied: &[&str]) {
     let status =
         |service: &&str| world.consul_as(token, "GET", &format!("/v1/agent/connect/ca/leaf/{service}"), "").status;
-    eventually(&format!("certificates of {allowed:?} and not of {denied:?}"), PATIENCE, || {
+    eventually(&format!("certificates of {allowed:?} and not of {denied:?}"), TIMEOUT, || {
         let found: Vec<u16> = allowed.iter().chain(denied).map(status).collect();
         let wanted = allowed.iter().map(|_| 200).chain(denied.iter().map(|_| 403));
         if wanted.eq(found.iter().copied()) { Ok(()) } else { Err(format!("{found:?}")) }
@@ -83,7 +83,7 @@ pub fn limited(world: &World) {
     run_service(world, "meshed", "Web.v2", "n2", "10.244.2.1");
     let [first, second] = ["n1.example", "n2"].map(|node| {
         let proxy = run_proxy(world, &namespace, node);
-        eventually(&format!("the login of {node}"), PATIENCE, || login(world, &namespace, &proxy))
+        eventually(&format!("the login of {node}"), TIMEOUT, || login(world, &namespace, &proxy))
     });
     allows(world, &first, &["api"], &["Web.v2", "db"]);
     allows(world, &second, &["Web.v2"], &["api", "db"]);
@@ -100,7 +100,7 @@ pub fn limited(world: &World) {
         world.call("DELETE", &path, None).expect("the pod is deleted");
     }
     for list in ["/v1/acl/auth-methods", "/v1/acl/policies"] {
-        world.consul_says(list, |answer| answer.status == 200 && !answer.text().contains("concord-mesh"));
+        world.wait_for_consul(list, |response| response.status == 200 && !response.text().contains("concord-mesh"));
     }
     assert_eq!(world.consul_as(&first, "GET", "/v1/acl/token/self", "").status, 403, "its token is gone");
     world.delete(&path_of(&cluster));
@@ -133,7 +133,7 @@ pub fn annotations(world: &World) {
             .map_err(|error| error.to_string())
     };
     let mut attempts = 0;
-    let refusal = eventually("the policy", PATIENCE, || {
+    let refusal = eventually("the policy", TIMEOUT, || {
         attempts += 1;
         let annotations = json!({"concord.dev/service-name": format!("other-{attempts}")});
         as_node(&json!({"metadata": {"annotations": annotations}}))

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde_json::{Value, json};
 use tests::eventually;
 
-use super::world::{GUEST, MANAGEMENT, PATIENCE, SERVER, World};
+use super::world::{MANAGEMENT, SECOND_SERVER, SERVER, TIMEOUT, World};
 
 /// Name of the only server's pod.
 const POD: &str = "consul-server-0";
@@ -42,15 +42,15 @@ pub fn start_pod(world: &World, namespace: &str) -> Value {
     let status = json!({"phase": "Running", "podIP": SERVER, "podIPs": [{"ip": SERVER}], "conditions": [ready]});
     world.patch(&format!("/api/v1/namespaces/{namespace}/pods/{POD}/status"), &json!({"status": status}));
     let second = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let made = second();
-    eventually("the next second", PATIENCE, || if second() == made { Err("not yet".to_owned()) } else { Ok(()) });
+    let created = second();
+    eventually("the next second", TIMEOUT, || if second() == created { Err("not yet".to_owned()) } else { Ok(()) });
     pod
 }
 
 /// Waits until the server's pod is deleted and creates it again.
 pub fn follow_restart(world: &World, namespace: &str, before: &Value) {
     let path = format!("/api/v1/namespaces/{namespace}/pods/{POD}");
-    eventually("the pod to be deleted", PATIENCE, || match world.call("GET", &path, None) {
+    eventually("the pod to be deleted", TIMEOUT, || match world.call("GET", &path, None) {
         Ok(pod) if pod["metadata"]["uid"] == before["metadata"]["uid"] => Err("still there".to_owned()),
         _ => Ok(()),
     });
@@ -89,22 +89,23 @@ pub fn lost_server(world: &World) {
     // The second server never votes, so that its failure does not affect the quorum, and autopilot does not remove it.
     let settings = json!({"ServerStabilizationTime": "1h", "CleanupDeadServers": false});
     world.consul("PUT", "/v1/operator/autopilot/configuration", &settings.to_string());
-    let guest = world.start_guest();
+    let second_server = world.start_second_server();
     let servers = "/v1/operator/raft/configuration";
-    world.consul_says(servers, |answer| answer.text().contains(GUEST));
+    world.wait_for_consul(servers, |response| response.text().contains(SECOND_SERVER));
     let begin = |name: &str, action: &str| {
-        let spec = json!({"action": action, "target": GUEST, "confirm": GUEST});
+        let spec = json!({"action": action, "target": SECOND_SERVER, "confirm": SECOND_SERVER});
         world.ours(&namespace, "ConsulOperation", name, spec)
     };
     world.wait_for(&begin("too-early", "ForceLeave"), "Failed", "Failed");
-    drop(guest);
+    drop(second_server);
     world.wait_for(&begin("remove", "RemovePeer"), "Complete", "Succeeded");
-    world.consul_says(servers, |answer| !answer.text().contains(GUEST));
+    world.wait_for_consul(servers, |response| !response.text().contains(SECOND_SERVER));
     let has_state = |state: u8| {
-        world.consul_says("/v1/agent/members", |answer| {
-            let members: Value = serde_json::from_str(&answer.text()).unwrap_or_default();
-            let guest = members.as_array().and_then(|all| all.iter().find(|member| member["Name"] == GUEST)).cloned();
-            guest.is_some_and(|guest| guest["Status"] == state)
+        world.wait_for_consul("/v1/agent/members", |response| {
+            let members: Value = serde_json::from_str(&response.text()).unwrap_or_default();
+            let second_server =
+                members.as_array().and_then(|all| all.iter().find(|member| member["Name"] == SECOND_SERVER)).cloned();
+            second_server.is_some_and(|second_server| second_server["Status"] == state)
         });
     };
     has_state(FAILED);

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tests::eventually;
 
-use super::world::{PATIENCE, World};
+use super::world::{TIMEOUT, World};
 
 /// Creates a cluster with one server and without client agents, and with `spec`. Returns its path.
 fn cluster(world: &World, namespace: &str, name: &str, spec: &Value) -> String {
@@ -23,8 +23,8 @@ fn cluster(world: &World, namespace: &str, name: &str, spec: &Value) -> String {
 }
 
 /// Waits until a condition has this state and its message contains the text.
-fn condition_says(world: &World, path: &str, type_: &str, state: &str, text: &str) -> Value {
-    eventually(&format!("{path}: {type_}={state}: {text}"), PATIENCE, || {
+fn wait_for_condition(world: &World, path: &str, type_: &str, state: &str, text: &str) -> Value {
+    eventually(&format!("{path}: {type_}={state}: {text}"), TIMEOUT, || {
         let object = world.call("GET", path, None)?;
         let conditions = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
         let found = conditions.iter().any(|it| {
@@ -34,8 +34,8 @@ fn condition_says(world: &World, path: &str, type_: &str, state: &str, text: &st
     })
 }
 
-fn event_says(world: &World, namespace: &str, text: &str) {
-    eventually(&format!("an event: {text}"), PATIENCE, || {
+fn wait_for_event(world: &World, namespace: &str, text: &str) {
+    eventually(&format!("an event: {text}"), TIMEOUT, || {
         let events = world.call("GET", &format!("/api/v1/namespaces/{namespace}/events"), None)?;
         let all = events["items"].as_array().cloned().unwrap_or_default();
         let found = all.iter().any(|event| event["message"].as_str().is_some_and(|message| message.contains(text)));
@@ -87,22 +87,22 @@ pub fn refused_clusters(world: &World) {
     }
     for (name, _, text) in &cases {
         let path = format!("/apis/concord.dev/v1alpha1/namespaces/{namespace}/consulclusters/{name}");
-        condition_says(world, &path, "Stalled", "True", text);
-        let object = condition_says(world, &path, "Ready", "False", text);
+        wait_for_condition(world, &path, "Stalled", "True", text);
+        let object = wait_for_condition(world, &path, "Ready", "False", text);
         assert_eq!(object["status"]["phase"], "Failed", "{name}");
-        event_says(world, &namespace, text);
+        wait_for_event(world, &namespace, text);
         if !["quantity", "inherited"].contains(name) {
             let service = format!("/api/v1/namespaces/{namespace}/services/{name}");
-            eventually("the rest of the cluster", PATIENCE, || world.call("GET", &service, None));
+            eventually("the rest of the cluster", TIMEOUT, || world.call("GET", &service, None));
         }
     }
     let namespace = world.namespace("no-secrets");
     let quota = forbid(world, &namespace, "count/secrets");
     let path = cluster(world, &namespace, "quota", &json!({}));
-    condition_says(world, &path, "Stalled", "True", "exceeded quota");
-    condition_says(world, &path, "Ready", "False", "exceeded quota");
+    wait_for_condition(world, &path, "Stalled", "True", "exceeded quota");
+    wait_for_condition(world, &path, "Ready", "False", "exceeded quota");
     world.delete(&quota);
-    condition_says(world, &path, "Stalled", "False", "");
+    wait_for_condition(world, &path, "Stalled", "False", "");
 }
 
 /// Checks that the servers keep their current template when Kubernetes refuses a change, even if their pods are
@@ -111,11 +111,11 @@ pub fn refused_change(world: &World) {
     let namespace = world.namespace("refused-change");
     let path = cluster(world, &namespace, "consul", &json!({}));
     let set = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/consul-server");
-    let before = eventually("the servers", PATIENCE, || world.call("GET", &set, None));
+    let before = eventually("the servers", TIMEOUT, || world.call("GET", &set, None));
     world.patch(&path, &json!({"spec": {"server": {"podTemplate": {"spec": {"priorityClassname": "high"}}}}}));
-    condition_says(world, &path, "Ready", "False", "priorityClassname");
+    wait_for_condition(world, &path, "Ready", "False", "priorityClassname");
     world.patch(&set, &json!({"spec": {"replicas": 0}}));
-    let after = eventually("the servers again", PATIENCE, || {
+    let after = eventually("the servers again", TIMEOUT, || {
         let set = world.call("GET", &set, None)?;
         if set["spec"]["replicas"] == 1 { Ok(set) } else { Err(set["spec"]["replicas"].to_string()) }
     });
@@ -124,7 +124,7 @@ pub fn refused_change(world: &World) {
         &path,
         &json!({"spec": {"server": {"podTemplate": {"spec": null, "metadata": {"annotations": {"a": "b"}}}}}}),
     );
-    eventually("the next change", PATIENCE, || {
+    eventually("the next change", TIMEOUT, || {
         let template = world.call("GET", &set, None)?["spec"]["template"]["metadata"]["annotations"].clone();
         if template["a"] == "b" { Ok(()) } else { Err(template.to_string()) }
     });
@@ -133,15 +133,15 @@ pub fn refused_change(world: &World) {
 /// Checks that client agents start in a namespace that forbids `hostPath` volumes, and that the status explains the
 /// consequences.
 pub fn client_data(world: &World) {
-    for (level, kept, volume) in [("privileged", "True", "hostPath"), ("restricted", "False", "emptyDir")] {
+    for (level, retained, volume) in [("privileged", "True", "hostPath"), ("restricted", "False", "emptyDir")] {
         let labels = json!({"pod-security.kubernetes.io/enforce": level});
         let metadata = json!({"name": format!("data-{level}"), "labels": labels});
         world.create(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}));
         let namespace = format!("data-{level}");
         let path = cluster(world, &namespace, "consul", &json!({"client": {"enabled": true}}));
-        condition_says(world, &path, "ClientDataKept", kept, "services");
+        wait_for_condition(world, &path, "ClientDataKept", retained, "services");
         let set = format!("/apis/apps/v1/namespaces/{namespace}/daemonsets/consul-client");
-        let set = eventually("the client agents", PATIENCE, || world.call("GET", &set, None));
+        let set = eventually("the client agents", TIMEOUT, || world.call("GET", &set, None));
         let volumes = set["spec"]["template"]["spec"]["volumes"].as_array().cloned().unwrap_or_default();
         let data = volumes.iter().find(|volume| volume["name"] == "data").expect("a volume for the data");
         assert!(data[volume].is_object(), "{level}: {data}");
@@ -154,14 +154,14 @@ pub fn refused_backup(world: &World) {
     let quota = forbid(world, &namespace, "pods");
     let store = json!({"volume": {"claim": "disk"}});
     let path = world.ours(&namespace, "ConsulBackup", "blocked", json!({"store": store}));
-    condition_says(world, &path, "Complete", "False", "exceeded quota");
-    event_says(world, &namespace, "exceeded quota");
+    wait_for_condition(world, &path, "Complete", "False", "exceeded quota");
+    wait_for_event(world, &namespace, "exceeded quota");
     world.delete(&quota);
     let pod = format!("/api/v1/namespaces/{namespace}/pods/blocked-backup-1");
-    eventually("the pod", PATIENCE, || world.call("GET", &pod, None));
+    eventually("the pod", TIMEOUT, || world.call("GET", &pod, None));
     let waiting = json!({"reason": "ImagePullBackOff", "message": "Back-off pulling image \"concord:test\""});
     set_container(world, &pod, "save", &json!({"waiting": waiting}), &json!({}));
-    condition_says(world, &path, "Complete", "False", "blocked-backup-1: ImagePullBackOff: Back-off pulling image");
+    wait_for_condition(world, &path, "Complete", "False", "blocked-backup-1: ImagePullBackOff: Back-off pulling image");
 }
 
 fn set_container(world: &World, pod: &str, name: &str, state: &Value, last: &Value) {
@@ -176,11 +176,11 @@ pub fn stuck_pods(world: &World) {
     let namespace = world.namespace("stuck");
     let path = cluster(world, &namespace, "consul", &json!({}));
     let set = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/consul-server");
-    eventually("the servers", PATIENCE, || world.call("GET", &set, None));
+    eventually("the servers", TIMEOUT, || world.call("GET", &set, None));
     // The StatefulSet controller reports why there is no pod.
     let refusal = "create Pod consul-server-0 in StatefulSet consul-server failed error: exceeded quota: q";
     event(world, &namespace, "StatefulSet", "consul-server", "FailedCreate", refusal);
-    condition_says(world, &path, "Stalled", "True", "exceeded quota: q");
+    wait_for_condition(world, &path, "Stalled", "True", "exceeded quota: q");
     let labels = json!({
         "app.kubernetes.io/name": "concord", "app.kubernetes.io/instance": "consul", "app.kubernetes.io/component": "server",
     });
@@ -195,19 +195,19 @@ pub fn stuck_pods(world: &World) {
         "message": "0/3 nodes are available: 3 node(s) didn't match Pod's node affinity/selector.",
     });
     world.patch(&format!("{pod}/status"), &json!({"status": {"conditions": [unschedulable]}}));
-    condition_says(world, &path, "Stalled", "True", "consul-server-0: Unschedulable: 0/3 nodes are available");
+    wait_for_condition(world, &path, "Stalled", "True", "consul-server-0: Unschedulable: 0/3 nodes are available");
     world.patch(&format!("{pod}/status"), &json!({"status": {"conditions": []}}));
     let image = json!({"waiting": {"reason": "ErrImagePull", "message": "concord:9.9.9: not found"}});
     set_container(world, &pod, "consul", &image, &json!({}));
-    condition_says(world, &path, "Stalled", "True", "consul-server-0: ErrImagePull: concord:9.9.9: not found");
+    wait_for_condition(world, &path, "Stalled", "True", "consul-server-0: ErrImagePull: concord:9.9.9: not found");
     let crash = json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off 5m0s"}});
     let last = json!({"terminated": {"exitCode": 1, "reason": "Error", "message": "cannot read the certificate"}});
     set_container(world, &pod, "consul", &crash, &last);
-    condition_says(world, &path, "Stalled", "True", "CrashLoopBackOff: exit status 1: cannot read the certificate");
-    condition_says(world, &path, "Ready", "False", "cannot read the certificate");
+    wait_for_condition(world, &path, "Stalled", "True", "CrashLoopBackOff: exit status 1: cannot read the certificate");
+    wait_for_condition(world, &path, "Ready", "False", "cannot read the certificate");
     set_container(world, &pod, "consul", &json!({"waiting": {"reason": "ContainerCreating"}}), &json!({}));
     event(world, &namespace, "Pod", "consul-server-0", "FailedMount", "secret \"mine\" not found");
-    condition_says(world, &path, "Stalled", "True", "consul-server-0: FailedMount: secret \"mine\" not found");
+    wait_for_condition(world, &path, "Stalled", "True", "consul-server-0: FailedMount: secret \"mine\" not found");
 }
 
 fn event(world: &World, namespace: &str, kind: &str, name: &str, reason: &str, message: &str) {

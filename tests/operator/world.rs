@@ -15,13 +15,13 @@ use tests::{Program, eventually, http as plain};
 /// Address of the server agent. The API server does not forward requests to loopback addresses.
 pub const SERVER: &str = "10.97.0.1";
 /// Name of a second server, which some tests use.
-pub const GUEST: &str = "guest";
+pub const SECOND_SERVER: &str = "guest";
 /// Address of the second server.
-const GUEST_ADDRESS: &str = "10.97.0.2";
+const SECOND_SERVER_ADDRESS: &str = "10.97.0.2";
 /// Management token of the server agent.
 pub const MANAGEMENT: &str = "7c1d4a52-5a0e-4f0e-9d37-0d5f6a1b2c3d";
 /// Timeout for any step on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Token of the tests for the API server.
 const ADMIN: &str = "admin-token";
 /// Token of the operator for the API server.
@@ -63,7 +63,7 @@ impl Drop for Running {
 /// The running programs and their addresses.
 pub struct World {
     /// Temporary directory for files.
-    pub folder: tempfile::TempDir,
+    pub dir: tempfile::TempDir,
     runtime: tokio::runtime::Runtime,
     client: kube::Client,
     operator: Mutex<Option<Running>>,
@@ -78,8 +78,8 @@ fn named(variable: &str) -> PathBuf {
 impl World {
     /// Starts all programs. The operator installs its own definitions.
     pub fn start() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path();
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path();
         let mut etcd = Command::new(named("CONCORD_ETCD"));
         etcd.arg("--data-dir").arg(path.join("etcd")).arg("--unsafe-no-fsync");
         let etcd = Running::start(&mut etcd, &path.join("etcd.log"));
@@ -94,11 +94,11 @@ impl World {
             let config = kube::Config::from_custom_kubeconfig(text, &kube::config::KubeConfigOptions::default()).await;
             kube::Client::try_from(config.expect("a configuration")).expect("a client")
         });
-        let world = Self { folder, runtime, client, operator: Mutex::default(), _others: vec![etcd, consul, api] };
-        eventually("the API server", PATIENCE, || world.call("GET", "/api/v1/namespaces/default", None));
+        let world = Self { dir, runtime, client, operator: Mutex::default(), _others: vec![etcd, consul, api] };
+        eventually("the API server", TIMEOUT, || world.call("GET", "/api/v1/namespaces/default", None));
         world.install();
         world.restart_operator();
-        eventually("the operator's definitions", PATIENCE, || {
+        eventually("the operator's definitions", TIMEOUT, || {
             world.call("GET", "/apis/concord.dev/v1alpha1/consulrestores", None)
         });
         world
@@ -124,23 +124,23 @@ impl World {
         drop(operator.take());
         let mut command = self.operator();
         command.arg("--health-addr=127.0.0.1:18080");
-        *operator = Some(Running::start(&mut command, &self.folder.path().join("operator.log")));
+        *operator = Some(Running::start(&mut command, &self.dir.path().join("operator.log")));
     }
 
     /// Returns a command that runs the operator with its regular permissions.
     pub fn operator(&self) -> Command {
         let mut command = Command::new(named("CONCORD_OPERATOR"));
         command.args(["run", "--image=concord:test"]);
-        command.env("KUBECONFIG", self.folder.path().join("operator")).env_remove("POD_NAMESPACE");
+        command.env("KUBECONFIG", self.dir.path().join("operator")).env_remove("POD_NAMESPACE");
         command
     }
 
     /// Starts a second server that joins the server agent.
-    pub fn start_guest(&self) -> Running {
+    pub fn start_second_server(&self) -> Running {
         let ports = json!({"http": -1, "dns": -1});
         let settings = json!({"ports": ports, "retry_join": [SERVER], "retry_interval": "200ms"});
-        let mut command = server(&self.folder.path().join(GUEST), GUEST, GUEST_ADDRESS, settings);
-        Running::start(&mut command, &self.folder.path().join("guest.log"))
+        let mut command = server(&self.dir.path().join(SECOND_SERVER), SECOND_SERVER, SECOND_SERVER_ADDRESS, settings);
+        Running::start(&mut command, &self.dir.path().join("guest.log"))
     }
 
     /// Runs a function with a client that has all permissions.
@@ -153,8 +153,8 @@ impl World {
         let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
         let bytes = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
         let request = Request::builder().method(method).uri(path).header("content-type", kind).body(bytes);
-        let answer = self.runtime.block_on(self.client.request::<Value>(request.expect("a request")));
-        answer.map_err(|error| error.to_string())
+        let response = self.runtime.block_on(self.client.request::<Value>(request.expect("a request")));
+        response.map_err(|error| error.to_string())
     }
 
     /// Returns the path of an object, or of all objects of its kind.
@@ -175,8 +175,8 @@ impl World {
 
     /// Creates an object, which must succeed.
     pub fn create(&self, object: &Value) -> Value {
-        let made = self.call("POST", &Self::path(object), Some(object));
-        made.unwrap_or_else(|error| panic!("{object}: {error}"))
+        let created = self.call("POST", &Self::path(object), Some(object));
+        created.unwrap_or_else(|error| panic!("{object}: {error}"))
     }
 
     /// Creates a resource of the operator in a namespace, with the server agent as its cluster. Returns its path.
@@ -217,7 +217,7 @@ impl World {
 
     /// Waits until an object's condition is `True`, or `False` for the given reason.
     pub fn wait_for(&self, path: &str, condition: &str, reason: &str) -> Value {
-        eventually(&format!("{path}: {condition} {reason}"), PATIENCE, || {
+        eventually(&format!("{path}: {condition} {reason}"), TIMEOUT, || {
             let object = self.call("GET", path, None)?;
             let conditions = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
             let found = conditions.iter().any(|it| it["type"] == condition && it["reason"] == reason);
@@ -233,7 +233,7 @@ impl World {
 
     /// Waits until an object is gone.
     pub fn wait_gone(&self, path: &str) {
-        eventually(&format!("the end of {path}"), PATIENCE * 2, || match self.call("GET", path, None) {
+        eventually(&format!("the end of {path}"), TIMEOUT * 2, || match self.call("GET", path, None) {
             Err(error) if error.contains("not found") => Ok(()),
             other => Err(format!("{other:?}")),
         });
@@ -242,8 +242,8 @@ impl World {
     /// Sends a request to the server agent with a token.
     pub fn consul_as(&self, token: &str, method: &str, path: &str, body: &str) -> plain::Response {
         let address = format!("{SERVER}:8500").parse().expect("an address");
-        let answer = plain::request(address, method, path, &[("X-Consul-Token", token)], body.as_bytes());
-        answer.unwrap_or_else(|error| panic!("{method} {path}: {error}"))
+        let response = plain::request(address, method, path, &[("X-Consul-Token", token)], body.as_bytes());
+        response.unwrap_or_else(|error| panic!("{method} {path}: {error}"))
     }
 
     /// Sends a request to the server agent with the management token.
@@ -252,17 +252,17 @@ impl World {
     }
 
     /// Waits until a response of the server agent passes the check.
-    pub fn consul_says(&self, path: &str, check: impl Fn(&plain::Response) -> bool) {
-        eventually(path, PATIENCE, || {
-            let answer = self.consul("GET", path, "");
-            if check(&answer) { Ok(()) } else { Err(format!("{} {}", answer.status, answer.text())) }
+    pub fn wait_for_consul(&self, path: &str, check: impl Fn(&plain::Response) -> bool) {
+        eventually(path, TIMEOUT, || {
+            let response = self.consul("GET", path, "");
+            if check(&response) { Ok(()) } else { Err(format!("{} {}", response.status, response.text())) }
         });
     }
 
     /// Prints the end of each log.
     pub fn print_logs(&self) {
         for name in ["kube-apiserver", "consul", "operator"] {
-            let text = std::fs::read(self.folder.path().join(format!("{name}.log"))).unwrap_or_default();
+            let text = std::fs::read(self.dir.path().join(format!("{name}.log"))).unwrap_or_default();
             let text = String::from_utf8_lossy(&text).into_owned();
             let lines: Vec<&str> = text.lines().collect();
             println!("--- {name}\n{}", lines[lines.len().saturating_sub(LOG_LINES)..].join("\n"));
@@ -271,34 +271,34 @@ impl World {
 }
 
 /// Starts the server agent.
-fn start_consul(folder: &Path) -> Running {
+fn start_consul(dir: &Path) -> Running {
     let settings = json!({"bootstrap_expect": 1, "client_addr": "0.0.0.0"});
-    Running::start(&mut server(&folder.join("consul"), "consul-server-0", SERVER, settings), &folder.join("consul.log"))
+    Running::start(&mut server(&dir.join("consul"), "consul-server-0", SERVER, settings), &dir.join("consul.log"))
 }
 
 /// Returns a command for a server with ACLs enabled.
-fn server(folder: &Path, name: &str, address: &str, mut settings: Value) -> Command {
+fn server(dir: &Path, name: &str, address: &str, mut settings: Value) -> Command {
     let tokens = json!({"master": MANAGEMENT, "agent": MANAGEMENT});
     settings["acl"] = json!({"enabled": true, "default_policy": "deny", "tokens": tokens});
-    std::fs::create_dir_all(folder).expect("a folder");
-    let file = folder.join("settings.json");
+    std::fs::create_dir_all(dir).expect("a folder");
+    let file = dir.join("settings.json");
     std::fs::write(&file, settings.to_string()).expect("written");
     let mut command = Command::new(Program::ours().path());
     command.args(["agent", "-server", &format!("-node={name}"), &format!("-bind={address}")]);
-    command.arg("-data-dir").arg(folder.join("data")).arg("-config-file").arg(file);
+    command.arg("-data-dir").arg(dir.join("data")).arg("-config-file").arg(file);
     command
 }
 
 /// Starts the API server without controllers: it only stores objects and checks permissions.
-fn start_api_server(folder: &Path) -> Running {
+fn start_api_server(dir: &Path) -> Running {
     let pair = rcgen::KeyPair::generate().expect("a key");
-    let (key, public) = (folder.join("accounts.key"), folder.join("accounts.pub"));
+    let (key, public) = (dir.join("accounts.key"), dir.join("accounts.pub"));
     std::fs::write(&key, pair.serialize_pem()).expect("written");
     std::fs::write(&public, pair.public_key_pem()).expect("written");
     let users = format!(
         "{ADMIN},admin,1,system:masters\n{OPERATOR},system:serviceaccount:concord-system:concord-operator,2,system:serviceaccounts\n"
     );
-    std::fs::write(folder.join("users.csv"), users).expect("written");
+    std::fs::write(dir.join("users.csv"), users).expect("written");
     let mut command = Command::new(named("CONCORD_KUBE_APISERVER"));
     command.args([
         "--etcd-servers=http://127.0.0.1:2379",
@@ -314,9 +314,9 @@ fn start_api_server(folder: &Path) -> Running {
     command.arg(format!("--advertise-address={SERVER}"));
     command.arg(format!("--service-account-key-file={}", public.display()));
     command.arg(format!("--service-account-signing-key-file={}", key.display()));
-    command.arg(format!("--token-auth-file={}", folder.join("users.csv").display()));
-    command.arg(format!("--cert-dir={}", folder.join("certificates").display()));
-    Running::start(&mut command, &folder.join("kube-apiserver.log"))
+    command.arg(format!("--token-auth-file={}", dir.join("users.csv").display()));
+    command.arg(format!("--cert-dir={}", dir.join("certificates").display()));
+    Running::start(&mut command, &dir.join("kube-apiserver.log"))
 }
 
 fn kubeconfig(token: &str) -> String {

@@ -12,7 +12,7 @@ use crate::threads::threads;
 use crate::{LoopbackAddress, Program, eventually, http};
 
 /// Timeout for starts, elections and stops on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A `consul agent`, which is killed when the value is dropped. Its data directory and log exist as long as the value.
 pub struct Agent {
@@ -21,7 +21,7 @@ pub struct Agent {
     address: LoopbackAddress,
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 /// Result of an agent that has exited.
@@ -63,12 +63,12 @@ impl Agent {
         environment: &[(&str, &str)],
         arguments: &[&str],
     ) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary folder");
         let arguments: Vec<String> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
         let environment: Vec<_> =
             environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let child = spawn(program, address, (&environment, &arguments), folder.path());
-        Self { child, program: program.clone(), address, arguments, environment, folder }
+        let child = spawn(program, address, (&environment, &arguments), dir.path());
+        Self { child, program: program.clone(), address, arguments, environment, dir }
     }
 
     /// Starts a single server and waits until it is the leader.
@@ -99,7 +99,7 @@ impl Agent {
     pub fn restart_at(&mut self, address: LoopbackAddress) {
         self.kill();
         self.address = address;
-        self.child = spawn(&self.program, address, (&self.environment, &self.arguments), self.folder.path());
+        self.child = spawn(&self.program, address, (&self.environment, &self.arguments), self.dir.path());
     }
 
     /// Returns its address.
@@ -117,13 +117,13 @@ impl Agent {
     /// Returns its data directory.
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.dir.path().join("data")
     }
 
     /// Returns its log, including that of earlier processes.
     #[must_use]
     pub fn log(&self) -> String {
-        std::fs::read(self.folder.path().join("log"))
+        std::fs::read(self.dir.path().join("log"))
             .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
             .unwrap_or_default()
     }
@@ -162,7 +162,7 @@ impl Agent {
     /// # Panics
     /// Panics after the timeout, with the end of the log.
     pub fn wait_for_leader(&self) -> String {
-        eventually("a leader", PATIENCE, || {
+        eventually("a leader", TIMEOUT, || {
             let response = self.request("GET", "/v1/status/leader", b"").map_err(|error| self.with_log(&error))?;
             let leader = response.text().trim().trim_matches('"').to_owned();
             if response.status == 200 && leader.contains(':') { Ok(leader) } else { Err(self.with_log(&leader)) }
@@ -222,7 +222,7 @@ impl Agent {
     /// # Panics
     /// Panics after the timeout.
     pub fn wait_until_ended(&mut self) -> Ended {
-        let status = eventually("the end of the agent", PATIENCE, || match self.child.try_wait() {
+        let status = eventually("the end of the agent", TIMEOUT, || match self.child.try_wait() {
             Ok(Some(status)) => Ok(status),
             Ok(None) => Err(self.with_log("still running")),
             Err(error) => Err(error.to_string()),
@@ -252,14 +252,14 @@ impl Drop for Agent {
 }
 
 /// Number of lines of each end of the log that are printed when a test has failed.
-const SHOWN_LINES: usize = 30;
+const PRINTED_LINES: usize = 30;
 
 fn both_ends(log: &str) -> String {
     let lines: Vec<&str> = log.lines().collect();
-    match lines.len().checked_sub(2 * SHOWN_LINES) {
+    match lines.len().checked_sub(2 * PRINTED_LINES) {
         None | Some(0) => lines.join("\n"),
         Some(left_out) => {
-            let (begin, end) = (&lines[..SHOWN_LINES], &lines[lines.len() - SHOWN_LINES..]);
+            let (begin, end) = (&lines[..PRINTED_LINES], &lines[lines.len() - PRINTED_LINES..]);
             format!("{}\n[{left_out} lines left out]\n{}", begin.join("\n"), end.join("\n"))
         }
     }
@@ -269,12 +269,12 @@ fn spawn(
     program: &Program,
     address: LoopbackAddress,
     (environment, arguments): (&[(String, String)], &[String]),
-    folder: &Path,
+    dir: &Path,
 ) -> Child {
-    let log = File::options().create(true).append(true).open(folder.join("log")).expect("a log file");
+    let log = File::options().create(true).append(true).open(dir.join("log")).expect("a log file");
     Command::new(program.path())
         .arg("agent")
-        .arg(format!("-data-dir={}", folder.join("data").display()))
+        .arg(format!("-data-dir={}", dir.join("data").display()))
         .arg(format!("-bind={address}"))
         .arg(format!("-client={address}"))
         .args(arguments)

@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::{Agent, Program, eventually};
 
 /// Timeout for the servers to form a cluster on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Servers named `n1`, `n2` and so on, which are all voters.
 pub struct Cluster {
@@ -48,15 +48,16 @@ impl Cluster {
     /// Panics when there is no leader in time.
     #[must_use]
     pub fn leader(&self) -> usize {
-        eventually("a leader that runs", PATIENCE, || {
+        eventually("a leader that runs", TIMEOUT, || {
             let known = |server: &Agent| server.request("GET", "/v1/status/leader", b"").ok();
-            let answers: Vec<String> = self.servers.iter().filter_map(known).map(|answer| answer.text()).collect();
+            let responses: Vec<String> =
+                self.servers.iter().filter_map(known).map(|response| response.text()).collect();
             let leads = |server: &Agent| {
                 let address = format!("\"{}\"", server.address().port(8300));
-                let answers_itself = known(server).is_some_and(|answer| answer.text().trim() == address);
-                answers_itself && answers.iter().any(|answer| answer.trim() == address)
+                let answers_itself = known(server).is_some_and(|response| response.text().trim() == address);
+                answers_itself && responses.iter().any(|response| response.trim() == address)
             };
-            self.servers.iter().position(leads).ok_or_else(|| format!("{answers:?}"))
+            self.servers.iter().position(leads).ok_or_else(|| format!("{responses:?}"))
         })
     }
 
@@ -75,8 +76,8 @@ impl Cluster {
     #[must_use]
     pub fn configuration(&self, asked: usize) -> Vec<(String, bool)> {
         let path = "/v1/operator/raft/configuration?stale";
-        let Ok(answer) = self.servers[asked].request("GET", path, b"") else { return Vec::new() };
-        let json: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        let Ok(response) = self.servers[asked].request("GET", path, b"") else { return Vec::new() };
+        let json: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         let servers = json["Servers"].as_array().cloned().unwrap_or_default();
         let row = |server: &Value| (server["Node"].as_str().unwrap_or_default().to_owned(), server["Voter"] == true);
         let mut rows: Vec<_> = servers.iter().map(row).collect();
@@ -89,7 +90,7 @@ impl Cluster {
     /// # Panics
     /// Panics after the timeout.
     pub fn wait_for_voters(&self, count: usize) {
-        eventually(&format!("{count} voters"), PATIENCE, || {
+        eventually(&format!("{count} voters"), TIMEOUT, || {
             let rows = self.configuration(self.leader());
             let voters = rows.iter().filter(|(_, votes)| *votes).count();
             if voters == count { Ok(()) } else { Err(format!("{rows:?}")) }

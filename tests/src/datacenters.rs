@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::{Agent, Cluster, Program, eventually};
 
 /// Timeout for the datacenters to find each other on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Datacenters `dc1`, `dc2` and so on, joined over the WAN.
 pub struct Datacenters {
@@ -50,11 +50,11 @@ impl Datacenters {
     pub fn wait_for_members(&self) {
         let count: usize = self.clusters.iter().map(|cluster| cluster.servers.len()).sum();
         for server in self.clusters.iter().flat_map(|cluster| &cluster.servers) {
-            eventually("all servers in the WAN pool", PATIENCE, || {
-                let answer = server.request("GET", "/v1/agent/members?wan=1", b"")?;
-                let members = answer.json();
+            eventually("all servers in the WAN pool", TIMEOUT, || {
+                let response = server.request("GET", "/v1/agent/members?wan=1", b"")?;
+                let members = response.json();
                 let alive = members.as_array().into_iter().flatten().filter(|member| member["Status"] == 1).count();
-                if alive == count { Ok(()) } else { Err(answer.text()) }
+                if alive == count { Ok(()) } else { Err(response.text()) }
             });
         }
     }

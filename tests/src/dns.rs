@@ -14,7 +14,7 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use crate::dns_text::show;
 
 /// Timeout for a response on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A query in text form: `web.service.consul SRV`, followed by any of `tcp`, `edns=SIZE` and `count`. The latter shows
 /// only the number of records, for responses with a random selection.
@@ -72,9 +72,9 @@ impl Question {
     ///
     /// # Errors
     /// Fails when there is no response or it is invalid.
-    pub fn ask(&self, server: SocketAddr) -> Result<String, String> {
+    pub fn send_request(&self, server: SocketAddr) -> Result<String, String> {
         let packet = self.packet(7);
-        let answer = if self.is_tcp { ask_tcp(server, &packet) } else { ask_udp(server, &packet) };
+        let answer = if self.is_tcp { query_tcp(server, &packet) } else { query_udp(server, &packet) };
         let answer = answer.map_err(|error| format!("{}: {error}", self.name))?;
         let message = Message::from_vec(&answer).map_err(|error| format!("unreadable answer: {error}"))?;
         // The server's own address differs between runs.
@@ -87,7 +87,7 @@ impl Question {
 ///
 /// # Errors
 /// Fails when a valid query gets no response.
-pub fn provoke(server: SocketAddr, packet: &[u8]) -> Result<Option<Vec<u8>>, String> {
+pub fn send_malformed(server: SocketAddr, packet: &[u8]) -> Result<Option<Vec<u8>>, String> {
     const GOOD: u16 = 0x7a7a;
     const ROUNDS: usize = 50;
     let run = || -> std::io::Result<Option<Vec<u8>>> {
@@ -170,7 +170,7 @@ impl Drop for Upstream {
 }
 
 fn answer_stream(mut stream: TcpStream, respond: Respond) -> std::io::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut length = [0; 2];
     stream.read_exact(&mut length)?;
     let mut request = vec![0; usize::from(u16::from_be_bytes(length))];
@@ -213,11 +213,11 @@ fn connect_udp(server: SocketAddr) -> std::io::Result<UdpSocket> {
     let own = if server.ip().is_loopback() { server.ip() } else { Ipv4Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((own, 0))?;
     socket.connect(server)?;
-    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
     Ok(socket)
 }
 
-fn ask_udp(server: SocketAddr, packet: &[u8]) -> std::io::Result<Vec<u8>> {
+fn query_udp(server: SocketAddr, packet: &[u8]) -> std::io::Result<Vec<u8>> {
     let socket = connect_udp(server)?;
     socket.send(packet)?;
     let mut buffer = vec![0; 65_535];
@@ -226,9 +226,9 @@ fn ask_udp(server: SocketAddr, packet: &[u8]) -> std::io::Result<Vec<u8>> {
     Ok(buffer)
 }
 
-fn ask_tcp(server: SocketAddr, packet: &[u8]) -> std::io::Result<Vec<u8>> {
+fn query_tcp(server: SocketAddr, packet: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let length = u16::try_from(packet.len()).map_err(std::io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), packet].concat())?;
     let mut length = [0; 2];

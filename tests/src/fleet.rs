@@ -13,7 +13,7 @@ use crate::{Program, eventually, http};
 
 const SERVERS: u8 = 5;
 /// Timeout for the cluster to recover.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout for a response of a server.
 const ANSWER: Duration = Duration::from_secs(5);
 
@@ -80,9 +80,9 @@ impl Fleet {
     /// Panics after the timeout.
     pub fn wait_until_well(&self) {
         for (at, machine) in self.machines.iter().enumerate() {
-            eventually(&format!("a write through n{}", at + 1), PATIENCE, || {
-                let answer = http::request_within(ANSWER, machine.http(), "PUT", "/v1/kv/well", b"1")?;
-                if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
+            eventually(&format!("a write through n{}", at + 1), TIMEOUT, || {
+                let response = http::request_within(ANSWER, machine.http(), "PUT", "/v1/kv/well", b"1")?;
+                if response.status == 200 { Ok(()) } else { Err(response.text()) }
             });
         }
     }
@@ -91,36 +91,36 @@ impl Fleet {
     fn divide(&self, sides: &[bool]) {
         for (at, machine) in self.machines.iter().enumerate() {
             let others = self.machines.iter().enumerate().filter(|(other, _)| sides[*other] != sides[at]);
-            others.for_each(|(_, other)| machine.stop_hearing(other));
+            others.for_each(|(_, other)| machine.drop_packets_from(other));
         }
     }
 
-    fn hear_all_after(&self, time: Duration) {
+    fn heal_partitions_after(&self, time: Duration) {
         std::thread::sleep(time);
-        self.machines.iter().for_each(Machine::hear_all);
+        self.machines.iter().for_each(Machine::heal_partitions);
     }
 
     /// Injects one fault for a while and repairs it.
     pub fn one_fault(&mut self, random: &mut StdRng) -> &'static str {
         let at = random.random_range(0..self.machines.len());
-        let mortal = random.random_range(0..self.machines.len() - self.spared);
+        let victim = random.random_range(0..self.machines.len() - self.spared);
         let time = Duration::from_millis(random.random_range(500..5000));
         match random.random_range(0..9) {
             0 | 1 => {
                 // Each side can be a minority or a majority, with or without the leader.
                 let sides: Vec<bool> = self.machines.iter().map(|_| random.random()).collect();
                 self.divide(&sides);
-                self.hear_all_after(time);
+                self.heal_partitions_after(time);
                 "partition"
             }
             2 => {
-                self.machines.iter().for_each(|other| self.machines[at].stop_hearing(other));
-                self.hear_all_after(time);
+                self.machines.iter().for_each(|other| self.machines[at].drop_packets_from(other));
+                self.heal_partitions_after(time);
                 "deaf server"
             }
             3 => {
-                self.machines.iter().for_each(|other| other.stop_hearing(&self.machines[at]));
-                self.hear_all_after(time);
+                self.machines.iter().for_each(|other| other.drop_packets_from(&self.machines[at]));
+                self.heal_partitions_after(time);
                 "server that nobody hears"
             }
             4 | 5 => {
@@ -130,25 +130,25 @@ impl Fleet {
                 "pause"
             }
             6 => {
-                self.machines.iter_mut().take(mortal + 1).for_each(Machine::kill);
+                self.machines.iter_mut().take(victim + 1).for_each(Machine::kill);
                 std::thread::sleep(time / 5);
-                (0..=mortal).for_each(|at| self.start_server(at));
+                (0..=victim).for_each(|at| self.start_server(at));
                 "kill"
             }
             7 => {
-                self.machines[mortal].fill_disk();
+                self.machines[victim].fill_disk();
                 std::thread::sleep(time);
-                self.machines[mortal].free_disk();
+                self.machines[victim].free_disk();
                 // The server may have exited or be about to exit.
-                self.machines[mortal].kill();
-                self.start_server(mortal);
+                self.machines[victim].kill();
+                self.start_server(victim);
                 "full disk"
             }
             _ => {
-                self.machines[mortal].kill();
-                self.machines[mortal].change_address();
+                self.machines[victim].kill();
+                self.machines[victim].change_address();
                 self.learn_addresses();
-                self.start_server(mortal);
+                self.start_server(victim);
                 "move"
             }
         }

@@ -104,32 +104,34 @@ fn exchange(mut stream: TcpStream, bytes: &[u8], limit: Duration) -> Result<Resp
     stream.set_read_timeout(Some(limit)).map_err(|error| error.to_string())?;
     // A server may refuse a large body before it has read it; the response is still valid.
     let sent = stream.write_all(bytes);
-    let mut answer = Vec::new();
-    if let Err(error) = stream.read_to_end(&mut answer)
-        && answer.is_empty()
+    let mut response = Vec::new();
+    if let Err(error) = stream.read_to_end(&mut response)
+        && response.is_empty()
     {
         return Err(format!("no answer: {error} (sent: {sent:?})"));
     }
-    parse(&answer)
+    parse(&response)
 }
 
 /// Parses a response.
 ///
 /// # Errors
 /// Fails when the response is invalid or incomplete.
-pub fn parse(answer: &[u8]) -> Result<Response, String> {
-    let shown = || String::from_utf8_lossy(answer).into_owned();
-    let end =
-        answer.windows(4).position(|window| window == b"\r\n\r\n").ok_or_else(|| format!("no head: {:?}", shown()))?;
-    let head = String::from_utf8_lossy(&answer[..end]).into_owned();
+pub fn parse(reply: &[u8]) -> Result<Response, String> {
+    let rendered = || String::from_utf8_lossy(reply).into_owned();
+    let end = reply
+        .windows(4)
+        .position(|window| window == b"\r\n\r\n")
+        .ok_or_else(|| format!("no head: {:?}", rendered()))?;
+    let head = String::from_utf8_lossy(&reply[..end]).into_owned();
     let mut lines = head.lines();
     let status = lines.next().and_then(|line| line.split(' ').nth(1)).and_then(|digits| digits.parse().ok());
-    let status = status.ok_or_else(|| format!("no status: {:?}", shown()))?;
+    let status = status.ok_or_else(|| format!("no status: {:?}", rendered()))?;
     let headers: Vec<(String, String)> = lines
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| (name.to_owned(), value.trim().to_owned()))
         .collect();
-    let rest = &answer[end + 4..];
+    let rest = &reply[end + 4..];
     let response = Response { status, headers, body: Vec::new() };
     let body = if response.header("Transfer-Encoding") == Some("chunked") { join_chunks(rest)? } else { rest.to_vec() };
     Ok(Response { body, ..response })

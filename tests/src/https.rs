@@ -33,7 +33,7 @@ impl Request {
     }
 }
 
-type Answer = dyn Fn(&Request) -> (u16, String) + Send + Sync;
+type Handler = dyn Fn(&Request) -> (u16, String) + Send + Sync;
 
 /// An HTTPS server, which stops when dropped.
 pub struct HttpsServer {
@@ -44,24 +44,24 @@ pub struct HttpsServer {
 }
 
 impl HttpsServer {
-    /// Starts a server on a free port of 127.0.0.1. `answer` returns the status and the JSON body of each response.
+    /// Starts a server on a free port of 127.0.0.1. `handler` returns the status and the JSON body of each response.
     ///
     /// # Panics
     /// Panics when the server cannot be started.
     #[must_use]
-    pub fn start(answer: impl Fn(&Request) -> (u16, String) + Send + Sync + 'static) -> Self {
+    pub fn start(handler: impl Fn(&Request) -> (u16, String) + Send + Sync + 'static) -> Self {
         let (config, ca) = identity();
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("its address");
         let stop = Arc::new(AtomicBool::new(false));
-        let (answer, stopped): (Arc<Answer>, _) = (Arc::new(answer), Arc::clone(&stop));
+        let (handler, stopped): (Arc<Handler>, _) = (Arc::new(handler), Arc::clone(&stop));
         let thread = std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 if stopped.load(Ordering::Relaxed) {
                     return;
                 }
-                let (config, answer) = (Arc::clone(&config), Arc::clone(&answer));
-                std::thread::spawn(move || serve(stream, config, &*answer));
+                let (config, handler) = (Arc::clone(&config), Arc::clone(&handler));
+                std::thread::spawn(move || serve(stream, config, &*handler));
             }
         });
         Self { address, ca, stop, thread: Some(thread) }
@@ -119,13 +119,13 @@ fn identity() -> (Arc<ServerConfig>, String) {
     (Arc::new(config), ca)
 }
 
-fn serve(stream: TcpStream, config: Arc<ServerConfig>, answer: &Answer) {
+fn serve(stream: TcpStream, config: Arc<ServerConfig>, handler: &Handler) {
     let wait = Some(Duration::from_secs(30));
     let limited = stream.set_read_timeout(wait).and_then(|()| stream.set_write_timeout(wait));
     let Ok(connection) = ServerConnection::new(config) else { return };
     let mut stream = StreamOwned::new(connection, stream);
     let Some(request) = limited.ok().and_then(|()| read(&mut stream)) else { return };
-    let (status, body) = answer(&request);
+    let (status, body) = handler(&request);
     let head = format!(
         "HTTP/1.1 {status} X\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
         body.len()

@@ -64,7 +64,7 @@ pub struct Machine {
     moves: u8,
     /// Process that keeps the namespace alive.
     holder: Child,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     program: Program,
     server: Option<Child>,
 }
@@ -78,9 +78,9 @@ impl Machine {
     pub fn new(program: &Program, number: u8) -> Self {
         let holder = Command::new("unshare").args(["--net", "sleep", "infinity"]).stdin(Stdio::null()).spawn();
         let holder = holder.expect("unshare starts");
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        run("mount", &format!("-t tmpfs -o {DISK} machine {}", folder.path().display()));
-        let machine = Self { number, moves: 0, holder, folder, program: program.clone(), server: None };
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        run("mount", &format!("-t tmpfs -o {DISK} machine {}", dir.path().display()));
+        let machine = Self { number, moves: 0, holder, dir, program: program.clone(), server: None };
         let own = std::fs::read_link("/proc/self/ns/net").expect("this process has a network");
         crate::eventually("a namespace", std::time::Duration::from_secs(10), || {
             let theirs = std::fs::read_link(machine.namespace()).map_err(|error| error.to_string())?;
@@ -125,7 +125,7 @@ impl Machine {
         self.kill();
         let log = File::options().create(true).append(true).open(std::env::temp_dir().join(self.log_name()));
         let log = log.expect("a log file");
-        let (ip, data) = (self.ip(), self.folder.path().join("data"));
+        let (ip, data) = (self.ip(), self.dir.path().join("data"));
         let server = Command::new("nsenter")
             .arg(format!("--net={}", self.namespace().display()))
             .arg(self.program.path())
@@ -147,7 +147,7 @@ impl Machine {
     /// Returns the resource usage of its server; `None` if it is not running.
     #[must_use]
     pub fn usage(&self) -> Option<Usage> {
-        Usage::of(self.server.as_ref()?.id(), &self.folder.path().join("data"))
+        Usage::of(self.server.as_ref()?.id(), &self.dir.path().join("data"))
     }
 
     /// Kills the server with SIGKILL.
@@ -169,12 +169,12 @@ impl Machine {
     }
 
     /// Drops all packets from another machine.
-    pub fn stop_hearing(&self, other: &Self) {
+    pub fn drop_packets_from(&self, other: &Self) {
         self.inside("nft", &format!("add rule inet cut input ip saddr {} drop", other.ip()));
     }
 
     /// Accepts packets from all machines again.
-    pub fn hear_all(&self) {
+    pub fn heal_partitions(&self) {
         self.inside("nft", "flush chain inet cut input");
     }
 
@@ -183,7 +183,7 @@ impl Machine {
     /// # Panics
     /// Panics when the file cannot be created.
     pub fn fill_disk(&self) {
-        let mut file = File::create(self.folder.path().join("filler")).expect("a file");
+        let mut file = File::create(self.dir.path().join("filler")).expect("a file");
         let block = vec![1; 64 * 1024];
         while file.write_all(&block).is_ok() {}
         while file.write_all(&[1]).is_ok() {}
@@ -192,7 +192,7 @@ impl Machine {
     /// Frees the disk space again.
     pub fn free_disk(&self) {
         // The file may not exist.
-        let _ = std::fs::remove_file(self.folder.path().join("filler"));
+        let _ = std::fs::remove_file(self.dir.path().join("filler"));
     }
 
     /// Changes its address; its server must be stopped.
@@ -209,6 +209,6 @@ impl Drop for Machine {
         // The namespace and its link end with this process.
         let _ = self.holder.kill();
         let _ = self.holder.wait();
-        let _ = Command::new("umount").arg(self.folder.path()).status();
+        let _ = Command::new("umount").arg(self.dir.path()).status();
     }
 }

@@ -5,33 +5,33 @@ use std::path::PathBuf;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType, date_time_ymd};
 
 /// A CA and its certificates in a temporary directory.
-pub struct Authority {
-    folder: tempfile::TempDir,
+pub struct TestCa {
+    dir: tempfile::TempDir,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl TestCa {
     /// Creates a CA in `ca.pem` and `ca.key`.
     ///
     /// # Panics
     /// Panics when files cannot be written.
     #[must_use]
     pub fn new(name: &str) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary folder");
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
-        let made = params.self_signed(&key).expect("a certificate");
-        std::fs::write(folder.path().join("ca.pem"), made.pem()).expect("written");
-        std::fs::write(folder.path().join("ca.key"), key.serialize_pem()).expect("written");
-        Self { folder, issuer: Issuer::new(params, key) }
+        let created = params.self_signed(&key).expect("a certificate");
+        std::fs::write(dir.path().join("ca.pem"), created.pem()).expect("written");
+        std::fs::write(dir.path().join("ca.key"), key.serialize_pem()).expect("written");
+        Self { dir, issuer: Issuer::new(params, key) }
     }
 
     /// Returns the path of one of its files.
     #[must_use]
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// Creates `FILE.pem` and `FILE.key` for names and addresses, valid until the end of a year.
@@ -49,16 +49,16 @@ impl Authority {
         }
         params.not_before = date_time_ymd(2020, 1, 1);
         params.not_after = date_time_ymd(until, 12, 31);
-        let made = params.signed_by(&key, &self.issuer).expect("a certificate");
-        std::fs::write(self.path(&format!("{file}.pem")), made.pem()).expect("written");
+        let created = params.signed_by(&key, &self.issuer).expect("a certificate");
+        std::fs::write(self.path(&format!("{file}.pem")), created.pem()).expect("written");
         std::fs::write(self.path(&format!("{file}.key")), key.serialize_pem()).expect("written");
     }
 
     /// Returns a configuration that trusts this CA and uses one of its certificates.
     #[must_use]
-    pub fn config(&self, shown: &str) -> String {
+    pub fn config(&self, presented: &str) -> String {
         let path = |name: &str| self.path(name).display().to_string();
-        let (ca, cert, key) = (path("ca.pem"), path(&format!("{shown}.pem")), path(&format!("{shown}.key")));
+        let (ca, cert, key) = (path("ca.pem"), path(&format!("{presented}.pem")), path(&format!("{presented}.key")));
         format!("ca_file = {ca:?}\ncert_file = {cert:?}\nkey_file = {key:?}\n")
     }
 }

@@ -17,7 +17,7 @@ impl Program {
     /// Panics when the file does not exist; the message explains how to build it.
     #[must_use]
     pub fn ours() -> Self {
-        let path = std::env::var_os("CONCORD_BIN").map_or_else(beside_the_test, PathBuf::from);
+        let path = std::env::var_os("CONCORD_BIN").map_or_else(next_to_test_program, PathBuf::from);
         assert!(path.is_file(), "{} does not exist; run `cargo build --bin consul` or set CONCORD_BIN", path.display());
         Self { path, is_oracle: false }
     }
@@ -44,8 +44,8 @@ impl Program {
 }
 
 /// Returns `target/debug/consul` for a test in `target/debug/deps/test-123`.
-fn beside_the_test() -> PathBuf {
+fn next_to_test_program() -> PathBuf {
     let test = std::env::current_exe().unwrap_or_default();
-    let folder = test.parent().and_then(Path::parent).unwrap_or(Path::new("."));
-    folder.join("consul")
+    let dir = test.parent().and_then(Path::parent).unwrap_or(Path::new("."));
+    dir.join("consul")
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::{Agent, Program, Running, http, text_of};
 
 /// Timeout for expected data.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs an echo server until the test ends.
 ///
@@ -132,8 +132,8 @@ impl RunningEnvoy {
     /// # Panics
     /// When it cannot be started, or `CONCORD_ENVOY` does not name it.
     #[must_use]
-    pub fn start(agent: &Agent, instance: &str, admin: u16, folder: &Path) -> Self {
-        Self::start_as(agent, &["-sidecar-for", instance], admin, folder)
+    pub fn start(agent: &Agent, instance: &str, admin: u16, dir: &Path) -> Self {
+        Self::start_as(agent, &["-sidecar-for", instance], admin, dir)
     }
 
     /// Starts Envoy with other flags of `consul connect envoy`.
@@ -141,9 +141,9 @@ impl RunningEnvoy {
     /// # Panics
     /// As [`RunningEnvoy::start`].
     #[must_use]
-    pub fn start_as(agent: &Agent, flags: &[&str], admin: u16, folder: &Path) -> Self {
+    pub fn start_as(agent: &Agent, flags: &[&str], admin: u16, dir: &Path) -> Self {
         let envoy = std::env::var("CONCORD_ENVOY").expect("CONCORD_ENVOY is not set: run `cargo xtask test mesh`");
-        let (admin, log) = (agent.address().port(admin), folder.join(format!("envoy-{admin}.log")));
+        let (admin, log) = (agent.address().port(admin), dir.join(format!("envoy-{admin}.log")));
         let mut command = Command::new(Program::ours().path());
         command.args(["connect", "envoy", "-envoy-binary", &envoy]).args(flags);
         command.args(["-admin-bind", &admin.to_string(), "--", "--log-level", "error", "--concurrency", "1"]);
@@ -158,10 +158,10 @@ impl RunningEnvoy {
     /// When Envoy does not answer or has no such metric; the text has its log.
     pub fn metric(&self, name: &str) -> Result<u64, String> {
         let path = format!("/stats?filter=^{name}$");
-        let answer = http::request(self.admin, "GET", &path, &[], b"");
-        let answer = answer.map_err(|error| format!("{error}\n{}", text_of(&self.log)))?.text();
-        let value = answer.trim().rsplit(": ").next().and_then(|value| value.parse().ok());
-        value.ok_or_else(|| format!("no metric {name}: {answer}"))
+        let response = http::request(self.admin, "GET", &path, &[], b"");
+        let response = response.map_err(|error| format!("{error}\n{}", text_of(&self.log)))?.text();
+        let value = response.trim().rsplit(": ").next().and_then(|value| value.parse().ok());
+        value.ok_or_else(|| format!("no metric {name}: {response}"))
     }
 
     /// Returns what Envoy has written, including its access log.
@@ -177,8 +177,8 @@ impl RunningEnvoy {
 /// Returns a description of the failure.
 pub fn connect(address: SocketAddr) -> Result<TcpStream, String> {
     let stream = TcpStream::connect(address).map_err(|error| error.to_string())?;
-    stream.set_read_timeout(Some(PATIENCE)).map_err(|error| error.to_string())?;
-    talk(&stream, "hello")?;
+    stream.set_read_timeout(Some(TIMEOUT)).map_err(|error| error.to_string())?;
+    assert_echo(&stream, "hello")?;
     Ok(stream)
 }
 
@@ -186,7 +186,7 @@ pub fn connect(address: SocketAddr) -> Result<TcpStream, String> {
 ///
 /// # Errors
 /// Fails when the response differs.
-pub fn talk(mut stream: &TcpStream, text: &str) -> Result<(), String> {
+pub fn assert_echo(mut stream: &TcpStream, text: &str) -> Result<(), String> {
     stream.write_all(text.as_bytes()).map_err(|error| error.to_string())?;
     let mut back = vec![0; text.len()];
     stream.read_exact(&mut back).map_err(|error| error.to_string())?;

@@ -8,8 +8,8 @@ use std::fs::{read_dir, read_to_string};
 #[must_use]
 pub fn threads(pid: u32) -> String {
     let tasks = read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    let line = |folder: std::path::PathBuf| {
-        let read = |file: &str| read_to_string(folder.join(file)).unwrap_or_default().trim().to_owned();
+    let line = |dir: std::path::PathBuf| {
+        let read = |file: &str| read_to_string(dir.join(file)).unwrap_or_default().trim().to_owned();
         let status = read("status");
         let state = status.lines().find_map(|line| line.strip_prefix("State:")).unwrap_or_default().trim();
         format!("{} {state} syscall={} wchan={}\n", read("comm"), read("syscall"), read("wchan"))

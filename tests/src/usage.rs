@@ -16,13 +16,13 @@ pub struct Usage {
 impl Usage {
     /// Measures the current usage; `None` if the process does not exist.
     #[must_use]
-    pub fn of(process: u32, folder: &Path) -> Option<Self> {
+    pub fn of(process: u32, dir: &Path) -> Option<Self> {
         let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
         let memory = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
         Some(Self {
             memory_kb: memory.trim().trim_end_matches(" kB").parse().ok()?,
             descriptors: std::fs::read_dir(format!("/proc/{process}/fd")).ok()?.count() as u64,
-            disk_kb: bytes_below(folder) / 1024,
+            disk_kb: bytes_below(dir) / 1024,
         })
     }
 
@@ -38,8 +38,8 @@ impl Usage {
 }
 
 /// Returns the total size of the files in a directory. Files may be deleted in the meantime.
-fn bytes_below(folder: &Path) -> u64 {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+fn bytes_below(dir: &Path) -> u64 {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let size = |entry: std::fs::DirEntry| match entry.metadata() {
         Ok(facts) if facts.is_dir() => bytes_below(&entry.path()),
         facts => facts.map_or(0, |facts| facts.len()),

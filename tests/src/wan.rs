@@ -23,7 +23,7 @@ use crate::LoopbackAddress;
 /// Number of host addresses per site.
 const HOSTS: u8 = 8;
 /// Interval in milliseconds at which a reader checks whether to stop.
-const LOOK_MS: u16 = 100;
+const POLL_MS: u16 = 100;
 /// Maximum packet size.
 const PACKET_MAX: usize = 65_536;
 
@@ -83,7 +83,7 @@ impl Wan {
     }
 
     /// Restores all links.
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         self.cuts.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 }
@@ -142,7 +142,7 @@ fn carry(
     let mut buffer = vec![0; PACKET_MAX];
     while !is_over.load(Ordering::Relaxed) {
         let mut ready = [PollFd::new(device.as_fd(), PollFlags::POLLIN)];
-        if !matches!(poll(&mut ready, PollTimeout::from(LOOK_MS)), Ok(1..)) {
+        if !matches!(poll(&mut ready, PollTimeout::from(POLL_MS)), Ok(1..)) {
             continue;
         }
         let Ok(length) = device.recv(&mut buffer) else { continue };

@@ -11,11 +11,11 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tests::Program;
 use tests::fleet::Fleet;
-use tests::key_users::KeyUsers;
+use tests::kv_clients::KeyUsers;
 use tests::machines::enter;
 
 /// Time with faults, and time for which the clients continue after the last one was repaired.
-const TROUBLE: Duration = Duration::from_secs(25);
+const FAULT_TIME: Duration = Duration::from_secs(25);
 const REST: Duration = Duration::from_secs(4);
 
 /// Executes one run. Returns the number of keys whose history is not linearizable.
@@ -24,22 +24,22 @@ fn run(program: &Program, seed: u64, mode: &'static str) -> usize {
     let mut fleet = Fleet::start(program, 0, &[]);
     fleet.wait_until_well();
     let mut users = KeyUsers::start(fleet.addresses(), seed, mode);
-    let (began, mut faults) = (Instant::now(), Vec::new());
-    while began.elapsed() < TROUBLE {
+    let (started, mut faults) = (Instant::now(), Vec::new());
+    while started.elapsed() < FAULT_TIME {
         std::thread::sleep(Duration::from_millis(random.random_range(0..2500)));
         faults.push(fleet.one_fault(&mut random));
     }
     fleet.wait_until_well();
     std::thread::sleep(REST);
     users.stop();
-    let judged = users.judge(Duration::ZERO);
-    let (name, broken) = (if program.is_oracle { "Consul 1.8.7" } else { "Concord" }, judged.broken.len());
-    let (calls, keys) = (judged.calls, judged.keys);
+    let checked = users.check_history(Duration::ZERO);
+    let (name, broken) = (if program.is_oracle { "Consul 1.8.7" } else { "Concord" }, checked.broken.len());
+    let (calls, keys) = (checked.calls, checked.keys);
     println!(
         "faults: program={name:?} seed={seed} faults={} calls={calls} keys={keys} broken={broken} {faults:?}",
         faults.len()
     );
-    judged.broken.iter().for_each(|history| println!("{history}"));
+    checked.broken.iter().for_each(|history| println!("{history}"));
     broken
 }
 

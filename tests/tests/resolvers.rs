@@ -11,7 +11,7 @@ use tests::dns::Question;
 use tests::{Agent, Program, eventually};
 
 /// Timeout for a resolver to start or to notice a change.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Number of instances whose addresses exceed the usual size of a UDP response.
 const MANY: usize = 100;
@@ -21,7 +21,7 @@ struct Resolver {
     child: Child,
     address: SocketAddr,
     log: PathBuf,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl Drop for Resolver {
@@ -35,30 +35,30 @@ impl Drop for Resolver {
 impl Resolver {
     /// Starts a program; `arguments` gets its directory and the address to listen on.
     fn start(program: &str, arguments: impl FnOnce(&Path, SocketAddr) -> Vec<String>) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary folder");
         let address = free_address();
-        let log = folder.path().join("log");
+        let log = dir.path().join("log");
         let output = std::fs::File::create(&log).expect("a new file");
         let child = Command::new(program)
-            .args(arguments(folder.path(), address))
+            .args(arguments(dir.path(), address))
             .stdin(Stdio::null())
             .stdout(output.try_clone().expect("an open file"))
             .stderr(output)
             .spawn()
             .unwrap_or_else(|error| panic!("cannot start {program}: {error}; `cargo xtask test tools` installs it"));
-        Self { child, address, log, _folder: folder }
+        Self { child, address, log, _dir: dir }
     }
 
-    fn ask(&self, question: &str) -> Result<String, String> {
+    fn send_request(&self, question: &str) -> Result<String, String> {
         let log = || std::fs::read_to_string(&self.log).unwrap_or_default();
-        Question::parse(question).ask(self.address).map_err(|error| format!("{error}\n{}", log()))
+        Question::parse(question).send_request(self.address).map_err(|error| format!("{error}\n{}", log()))
     }
 
     /// Waits until a response contains all of these parts.
     fn expect(&self, question: &str, parts: &[&str]) {
-        eventually(question, PATIENCE, || {
-            let answer = self.ask(question)?;
-            if parts.iter().all(|part| answer.contains(part)) { Ok(()) } else { Err(answer) }
+        eventually(question, TIMEOUT, || {
+            let response = self.send_request(question)?;
+            if parts.iter().all(|part| response.contains(part)) { Ok(()) } else { Err(response) }
         });
     }
 }
@@ -99,10 +99,10 @@ fn check(agent: &Agent, resolver: &Resolver) {
     resolver.expect("web.service.consul A", &["NoError", "A 10.0.0.1"]);
     resolver.expect("web.service.consul SRV", &["NoError", "SRV 1 1 80 a1.node.dc1.consul."]);
     resolver.expect("a1.node.consul A", &["NoError", "A 10.0.0.1"]);
-    let absent = resolver.ask("web.service.consul AAAA").expect("an answer");
+    let absent = resolver.send_request("web.service.consul AAAA").expect("an answer");
     assert!(absent.contains("NoError") && !absent.contains("answer "), "{absent}");
     resolver.expect("nobody.service.consul A", &["NXDomain"]);
-    let many = resolver.ask("many.service.consul A tcp").expect("an answer");
+    let many = resolver.send_request("many.service.consul A tcp").expect("an answer");
     assert_eq!(many.matches(" A 10.1.0.").count(), MANY, "{many}");
     agent.put("/v1/catalog/register", &web("critical"));
     resolver.expect("web.service.consul A", &["NXDomain"]);
@@ -110,22 +110,22 @@ fn check(agent: &Agent, resolver: &Resolver) {
     resolver.expect("web.service.consul A", &["NoError", "A 10.0.0.1"]);
 }
 
-fn write(folder: &Path, name: &str, text: &str) -> String {
-    let path = folder.join(name);
+fn write(dir: &Path, name: &str, text: &str) -> String {
+    let path = dir.join(name);
     std::fs::write(&path, text).expect("a writable folder");
     path.display().to_string()
 }
 
 fn unbound(zone: &str) -> Resolver {
-    Resolver::start("/usr/sbin/unbound", |folder, address| {
-        let (ip, port, folder_text) = (address.ip(), address.port(), folder.display());
+    Resolver::start("/usr/sbin/unbound", |dir, address| {
+        let (ip, port, dir_text) = (address.ip(), address.port(), dir.display());
         let text = format!(
             "server:\n interface: {ip}\n port: {port}\n do-daemonize: no\n chroot: \"\"\n username: \"\"\n \
-             directory: \"{folder_text}\"\n pidfile: \"\"\n use-syslog: no\n do-not-query-localhost: no\n \
+             directory: \"{dir_text}\"\n pidfile: \"\"\n use-syslog: no\n do-not-query-localhost: no\n \
              domain-insecure: \"consul\"\n module-config: \"iterator\"\n\
              remote-control:\n control-enable: no\n{zone}"
         );
-        vec!["-d".to_owned(), "-c".to_owned(), write(folder, "unbound.conf", &text)]
+        vec!["-d".to_owned(), "-c".to_owned(), write(dir, "unbound.conf", &text)]
     })
 }
 
@@ -146,16 +146,16 @@ fn unbound_forwards_the_zone() {
 #[test]
 fn bind_forwards_the_zone() {
     let agent = start_agent();
-    let resolver = Resolver::start("/usr/sbin/named", |folder, address| {
-        let (ip, port, folder_text) = (address.ip(), address.port(), folder.display());
+    let resolver = Resolver::start("/usr/sbin/named", |dir, address| {
+        let (ip, port, dir_text) = (address.ip(), address.port(), dir.display());
         let text = format!(
-            "options {{ directory \"{folder_text}\"; listen-on port {port} {{ {ip}; }}; listen-on-v6 {{ none; }};\n\
-             pid-file \"{folder_text}/pid\"; session-keyfile \"{folder_text}/key\"; recursion yes;\n\
+            "options {{ directory \"{dir_text}\"; listen-on port {port} {{ {ip}; }}; listen-on-v6 {{ none; }};\n\
+             pid-file \"{dir_text}/pid\"; session-keyfile \"{dir_text}/key\"; recursion yes;\n\
              dnssec-validation no; allow-query {{ any; }}; }};\ncontrols {{ }};\n\
              zone \"consul\" {{ type forward; forward only; forwarders {{ {} port 8600; }}; }};\n",
             agent.address()
         );
-        vec!["-g".to_owned(), "-c".to_owned(), write(folder, "named.conf", &text)]
+        vec!["-g".to_owned(), "-c".to_owned(), write(dir, "named.conf", &text)]
     });
     check(&agent, &resolver);
 }
@@ -163,15 +163,15 @@ fn bind_forwards_the_zone() {
 #[test]
 fn dnsmasq_forwards_the_zone() {
     let agent = start_agent();
-    let resolver = Resolver::start("/usr/sbin/dnsmasq", |folder, address| {
+    let resolver = Resolver::start("/usr/sbin/dnsmasq", |dir, address| {
         vec![
             "--keep-in-foreground".to_owned(),
-            format!("--conf-file={}", write(folder, "dnsmasq.conf", "")),
+            format!("--conf-file={}", write(dir, "dnsmasq.conf", "")),
             "--no-resolv".to_owned(),
             "--no-hosts".to_owned(),
             "--bind-interfaces".to_owned(),
             "--user=root".to_owned(),
-            format!("--pid-file={}", folder.join("pid").display()),
+            format!("--pid-file={}", dir.join("pid").display()),
             format!("--listen-address={}", address.ip()),
             format!("--port={}", address.port()),
             format!("--server=/consul/{}#8600", agent.address()),
@@ -185,10 +185,10 @@ fn coredns_forwards_the_zone() {
     let agent = start_agent();
     let program =
         std::env::var("CONCORD_COREDNS").expect("CONCORD_COREDNS names CoreDNS; see `cargo xtask test tools`");
-    let resolver = Resolver::start(&program, |folder, address| {
+    let resolver = Resolver::start(&program, |dir, address| {
         let text =
             format!("consul:{} {{\n bind {}\n forward . {}:8600\n}}\n", address.port(), address.ip(), agent.address());
-        vec!["-conf".to_owned(), write(folder, "Corefile", &text)]
+        vec!["-conf".to_owned(), write(dir, "Corefile", &text)]
     });
     check(&agent, &resolver);
 }

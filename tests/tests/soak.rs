@@ -13,7 +13,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
 use tests::dns::Question;
 use tests::fleet::{Addresses, Fleet};
-use tests::key_users::KeyUsers;
+use tests::kv_clients::KeyUsers;
 use tests::machines::enter;
 use tests::usage::Usage;
 use tests::{Program, eventually, http};
@@ -38,7 +38,7 @@ const SPARE_DESCRIPTORS: u64 = 4 * 2 * 4;
 const SLACK_KB: u64 = 2048;
 /// The Raft log keeps up to three files of 16 MB. Snapshots and registrations are small in comparison.
 const DISK_MAX_KB: u64 = (3 * 16 + 4) * 1024;
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Clients that continuously create and delete services, sessions, locks and watches.
 struct Churn {
@@ -68,8 +68,8 @@ impl Churn {
 /// the session's TTL.
 fn one_turn(address: SocketAddr, number: u64, gives_back: bool) -> Result<(), String> {
     let send = |method: &str, path: &str, body: &str| {
-        let answer = http::request_within(ANSWER, address, method, path, body.as_bytes())?;
-        if answer.status == 200 { Ok(answer) } else { Err(answer.text()) }
+        let response = http::request_within(ANSWER, address, method, path, body.as_bytes())?;
+        if response.status == 200 { Ok(response) } else { Err(response.text()) }
     };
     let service = json!({"ID": format!("churn-{number}"), "Name": "churn", "Port": 80, "Check": {"TTL": "30s"}});
     send("PUT", "/v1/agent/service/register", &service.to_string())?;
@@ -78,7 +78,7 @@ fn one_turn(address: SocketAddr, number: u64, gives_back: bool) -> Result<(), St
     let session = session["ID"].as_str().unwrap_or_default();
     send("PUT", &format!("/v1/kv/lock/{number}?acquire={session}"), "x")?;
     let index = send("GET", "/v1/health/service/churn?passing", "")?.index();
-    Question::parse("churn.service.consul SRV count").ask(SocketAddr::new(address.ip(), 8600))?;
+    Question::parse("churn.service.consul SRV count").send_request(SocketAddr::new(address.ip(), 8600))?;
     send("GET", &format!("/v1/health/service/churn?passing&wait=1s&index={index}"), "")?;
     if gives_back {
         send("PUT", &format!("/v1/session/destroy/{session}"), "")?;
@@ -106,7 +106,7 @@ fn is_flat(what: &str, samples: &[u64]) -> bool {
 }
 
 /// Injects faults until `end`, at least one. Returns the maximum resource usage of each server.
-fn trouble(fleet: &mut Fleet, random: &mut StdRng, faults: &mut u64, end: Instant) -> Vec<Usage> {
+fn inject_faults(fleet: &mut Fleet, random: &mut StdRng, faults: &mut u64, end: Instant) -> Vec<Usage> {
     let mut most = usage(fleet);
     loop {
         std::thread::sleep(Duration::from_millis(random.random_range(0..8000)));
@@ -134,13 +134,13 @@ fn soak(minutes: u64, seed: u64) {
     let churners: Vec<_> = (0..CHURNERS).map(churner).collect();
 
     let (mut lines, mut faults, mut calls, mut broken) = (Vec::new(), 0, 0, Vec::new());
-    let began = Instant::now();
+    let started = Instant::now();
     for minute in 1..=minutes {
-        let end = began + Duration::from_secs(60 * minute);
-        let most = trouble(&mut fleet, &mut random, &mut faults, end);
-        let mut judged = users.judge(KEY_AGE);
-        calls += judged.calls;
-        broken.append(&mut judged.broken);
+        let end = started + Duration::from_secs(60 * minute);
+        let most = inject_faults(&mut fleet, &mut random, &mut faults, end);
+        let mut checked = users.check_history(KEY_AGE);
+        calls += checked.calls;
+        broken.append(&mut checked.broken);
         let each = |field: fn(&Usage) -> u64| most.iter().map(field).collect::<Vec<_>>();
         let (memory, disk) = (each(|it| it.memory_kb / 1024), each(|it| it.disk_kb / 1024));
         let (descriptors, turns) = (each(|it| it.descriptors), churn.turns.load(Ordering::Relaxed));
@@ -155,19 +155,19 @@ fn soak(minutes: u64, seed: u64) {
     churners.into_iter().for_each(|churner| churner.join().expect("no client panics"));
     users.stop();
     fleet.wait_until_well();
-    broken.append(&mut users.judge(Duration::ZERO).broken);
+    broken.append(&mut users.check_history(Duration::ZERO).broken);
     assert!(broken.is_empty(), "{broken:?}");
-    judge_growth(&fleet, &lines, at_rest);
+    check_growth(&fleet, &lines, at_rest);
 }
 
 /// Checks that memory does not grow, that disk usage is below its limit, and that idle file descriptors return to their
 /// initial number.
-fn judge_growth(fleet: &Fleet, lines: &[Vec<Usage>], at_rest: u64) {
+fn check_growth(fleet: &Fleet, lines: &[Vec<Usage>], at_rest: u64) {
     let memory: Vec<u64> = lines.iter().map(|most| most[SURVIVOR].memory_kb).collect();
     let is_memory_flat = is_flat("memory of the server that lived on, kB", &memory);
     let disk = lines.iter().flatten().map(|most| most.disk_kb).max().unwrap_or(0);
     println!("soak: the fullest disk held {disk} kB of {DISK_MAX_KB} kB that are allowed");
-    eventually("descriptors as before", PATIENCE, || {
+    eventually("descriptors as before", TIMEOUT, || {
         let now = usage(fleet)[SURVIVOR].descriptors;
         if now <= at_rest + SPARE_DESCRIPTORS { Ok(()) } else { Err(format!("{at_rest} before, {now} now")) }
     });

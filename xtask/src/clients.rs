@@ -12,7 +12,7 @@ use crate::stage::Log;
 use crate::{go, tools};
 
 /// Name of the cache directory, which contains the versions.
-const FOLDER: &str = "clients-prometheus-0.316.0-consul-template-0.41.1-versitygw-1.8.0-java-1.4.5";
+const DIR: &str = "clients-prometheus-0.316.0-consul-template-0.41.1-versitygw-1.8.0-java-1.4.5";
 /// Directories of the Python environments and their client libraries: the one from 2018 and its maintained successor.
 const PYTHON: &[(&str, &str)] =
     &[("python-consul-1.1.0", "python-consul==1.1.0"), ("py-consul-1.8.0", "py-consul==1.8.0")];
@@ -42,19 +42,19 @@ const GO_PROGRAMS: &[(&str, &str, &[&str])] = &[
 /// Fails when a program cannot be fetched or a test fails.
 pub fn run(log: &Log) -> Result<()> {
     tools::install_packages(PROGRAMS)?;
-    let folder = tools::cache()?.join("bin").join(FOLDER);
-    std::fs::create_dir_all(&folder)?;
+    let dir = tools::cache()?.join("bin").join(DIR);
+    std::fs::create_dir_all(&dir)?;
     for (name, ..) in GO_PROGRAMS {
         program(name)?;
     }
     for (name, package) in PYTHON {
-        fetch_python(log, &folder.join(name), package).with_context(|| format!("fetching {package}"))?;
+        fetch_python(log, &dir.join(name), package).with_context(|| format!("fetching {package}"))?;
     }
-    fetch_node(log, &folder).context("fetching the Node.js client")?;
-    fetch_java(log, &folder).context("fetching the Java client")?;
+    fetch_node(log, &dir).context("fetching the Node.js client")?;
+    fetch_java(log, &dir).context("fetching the Java client")?;
     log.run(&mut tools::build_agent())?;
     let mut command = tools::test_programs(&["clients"]);
-    command.env("CONCORD_CLIENTS", &folder);
+    command.env("CONCORD_CLIENTS", &dir);
     log.run(command.args(["--", "--nocapture", "--test-threads", "2"]))
 }
 
@@ -64,7 +64,7 @@ pub fn run(log: &Log) -> Result<()> {
 /// Fails when the program cannot be built.
 pub fn program(name: &str) -> Result<PathBuf> {
     let (_, package, flags) = GO_PROGRAMS.iter().find(|(known, ..)| *known == name).context("no such program")?;
-    let target = tools::cache()?.join("bin").join(FOLDER).join(name);
+    let target = tools::cache()?.join("bin").join(DIR).join(name);
     go::build(&tools::root().join("tests/clients/tools").join(name), package, flags, &target)?;
     Ok(target)
 }
@@ -84,13 +84,13 @@ fn fetch_python(log: &Log, target: &Path, package: &str) -> Result<()> {
 }
 
 /// Installs the Node.js client and its dependencies.
-fn fetch_node(log: &Log, folder: &Path) -> Result<()> {
+fn fetch_node(log: &Log, dir: &Path) -> Result<()> {
     let (name, package) = NODE;
-    let target = folder.join(name);
+    let target = dir.join(name);
     if target.exists() {
         return Ok(());
     }
-    let partial = folder.join("node.partial");
+    let partial = dir.join("node.partial");
     std::fs::create_dir_all(&partial)?;
     let mut npm = Command::new("npm");
     npm.args(["install", "--silent", "--ignore-scripts", "--no-save", "--prefix"]).arg(&partial);
@@ -99,12 +99,12 @@ fn fetch_node(log: &Log, folder: &Path) -> Result<()> {
 }
 
 /// Downloads the Java client and its dependencies.
-fn fetch_java(log: &Log, folder: &Path) -> Result<()> {
-    let target = folder.join("java");
+fn fetch_java(log: &Log, dir: &Path) -> Result<()> {
+    let target = dir.join("java");
     if target.exists() {
         return Ok(());
     }
-    let partial = folder.join("java.partial");
+    let partial = dir.join("java.partial");
     let mut maven = Command::new("mvn");
     maven.args(["-q", "-B", "dependency:copy-dependencies"]);
     maven.arg(format!("-DoutputDirectory={}", partial.display()));

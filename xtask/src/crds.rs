@@ -23,8 +23,8 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
 
 fn write() -> Result<()> {
     for (path, text) in files()? {
-        let folder = path.parent().context("a generated file has a folder")?;
-        std::fs::create_dir_all(folder)?;
+        let dir = path.parent().context("a generated file has a folder")?;
+        std::fs::create_dir_all(dir)?;
         std::fs::write(&path, text)?;
         println!("  wrote {}", path.display());
     }

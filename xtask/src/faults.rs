@@ -83,8 +83,8 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
         Ok(())
     })?;
     let [ours, theirs] = sums.into_inner().expect("no worker panics");
-    ours.tell("Concord");
-    theirs.tell("Consul 1.8.7");
+    ours.print_result("Concord");
+    theirs.print_result("Consul 1.8.7");
     if ours.broken > 0 || !ours.failed.is_empty() {
         bail!("Concord violated a guarantee; --runs=1 --from=SEED repeats the faults of a run");
     }
@@ -99,18 +99,18 @@ pub fn build(test: &str) -> Result<PathBuf> {
 }
 
 /// Returns a command that runs a test of such a program, with its own directory for the servers' files.
-pub fn command(program: &Path, test: &str, folder: &Path) -> Result<Command> {
-    std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+pub fn command(program: &Path, test: &str, dir: &Path) -> Result<Command> {
+    std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let mut command = Command::new(program);
-    command.args([test, "--exact", "--nocapture"]).env("TMPDIR", folder).env("CONCORD_ORACLE", tools::oracle()?);
+    command.args([test, "--exact", "--nocapture"]).env("TMPDIR", dir).env("CONCORD_ORACLE", tools::oracle()?);
     command.env("CONCORD_BIN", tools::target_dir().join("debug/consul"));
     Ok(command)
 }
 
 fn one_run(program: &Path, seed: u64, is_consul: bool) -> Result<String> {
     let name = if is_consul { "consul" } else { "concord" };
-    let folder = tools::target_dir().join("xtask/faults").join(format!("{name}-{seed}"));
-    let mut command = command(program, TEST, &folder)?;
+    let dir = tools::target_dir().join("xtask/faults").join(format!("{name}-{seed}"));
+    let mut command = command(program, TEST, &dir)?;
     command.env("FAULTS_SEED", seed.to_string());
     if is_consul {
         command.env("FAULTS_OF_CONSUL", "1");
@@ -118,7 +118,7 @@ fn one_run(program: &Path, seed: u64, is_consul: bool) -> Result<String> {
     let output = command.output().context("cannot start the test")?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     if output.status.success() {
-        std::fs::remove_dir_all(&folder).with_context(|| format!("cannot remove {}", folder.display()))?;
+        std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
         return Ok(text);
     }
     Ok(text + &String::from_utf8_lossy(&output.stderr))
@@ -143,7 +143,7 @@ impl Sum {
         self.broken += count("broken");
     }
 
-    fn tell(&self, name: &str) {
+    fn print_result(&self, name: &str) {
         let Self { runs, faults, calls, keys, broken, failed } = self;
         println!(
             "{name}: {runs} runs, {faults} faults, {calls} calls, {broken} of {keys} histories broken, without an end: \

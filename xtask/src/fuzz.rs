@@ -76,12 +76,12 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
 /// Builds the decoders with cargo-fuzz, which is installed if necessary. Returns the path of the program.
 fn build() -> Result<PathBuf> {
     tools::install_packages(&[("c++", "g++")])?;
-    let folder = tools::cache()?.join("bin").join(format!("cargo-fuzz-{CARGO_FUZZ}"));
-    let cargo_fuzz = folder.join("bin/cargo-fuzz");
+    let dir = tools::cache()?.join("bin").join(format!("cargo-fuzz-{CARGO_FUZZ}"));
+    let cargo_fuzz = dir.join("bin/cargo-fuzz");
     if !cargo_fuzz.is_file() {
         println!("    fetching cargo-fuzz {CARGO_FUZZ}");
         let mut install = tools::cargo();
-        install.args(["install", "cargo-fuzz", "--locked", "--version", CARGO_FUZZ, "--root"]).arg(&folder);
+        install.args(["install", "cargo-fuzz", "--locked", "--version", CARGO_FUZZ, "--root"]).arg(&dir);
         tools::run(&mut install)?;
     }
     let target = tools::target_dir().join("fuzz");
@@ -93,33 +93,33 @@ fn build() -> Result<PathBuf> {
     if !status.success() {
         bail!("cargo-fuzz ended with {status}");
     }
-    let folders = std::fs::read_dir(&target)?.filter_map(|entry| Some(entry.ok()?.path()));
-    let mut programs = folders.map(|folder| folder.join("debug/decoder"));
+    let dirs = std::fs::read_dir(&target)?.filter_map(|entry| Some(entry.ok()?.path()));
+    let mut programs = dirs.map(|dir| dir.join("debug/decoder"));
     programs.find(|program| program.is_file()).context("cargo-fuzz built no program")
 }
 
 /// Fuzzes one decoder and prints the result. Returns whether no input failed.
 fn is_sound(program: &Path, reader: &str, seconds: u64) -> Result<bool> {
-    let folder = tools::target_dir().join("xtask/fuzz").join(reader);
-    let learned = folder.join("learned");
+    let dir = tools::target_dir().join("xtask/fuzz").join(reader);
+    let learned = dir.join("learned");
     std::fs::create_dir_all(&learned).with_context(|| format!("cannot create {}", learned.display()))?;
     let mut command = Command::new(program);
     command
         .env("READER", reader)
         .args(LIMITS)
         .args([format!("-max_total_time={seconds}"), "-print_final_stats=1".into()]);
-    command.arg(format!("-artifact_prefix={}/", folder.display())).arg(&learned);
-    let kept = tools::root().join("fuzz/corpus").join(reader);
-    if kept.is_dir() {
-        command.arg(kept);
+    command.arg(format!("-artifact_prefix={}/", dir.display())).arg(&learned);
+    let committed = tools::root().join("fuzz/corpus").join(reader);
+    if committed.is_dir() {
+        command.arg(committed);
     }
     let output = command.output().context("cannot start libFuzzer")?;
     let text = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
-        let (inputs, places) = statistics(&text);
-        println!("{reader}: {inputs} inputs, coverage {places}, no failures");
+        let (inputs, coverage) = statistics(&text);
+        println!("{reader}: {inputs} inputs, coverage {coverage}, no failures");
     } else {
-        println!("{text}\n{reader}: failed; the input is in {}", folder.display());
+        println!("{text}\n{reader}: failed; the input is in {}", dir.display());
     }
     Ok(output.status.success())
 }

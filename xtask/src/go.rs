@@ -33,10 +33,10 @@ fn compile(verb: &str, module: &Path, package: &str, flags: &[&str], target: &Pa
         return Ok(());
     }
     ensure!(tools::has_program("go"), "cannot build {package}: install Go 1.26.7 or newer and add it to PATH");
-    let folder = target.parent().context("the program's path has no directory")?;
-    std::fs::create_dir_all(folder)?;
+    let dir = target.parent().context("the program's path has no directory")?;
+    std::fs::create_dir_all(dir)?;
     // An interrupted or concurrent build must not leave an incomplete program at the target.
-    let work = tempfile::tempdir_in(folder)?;
+    let work = tempfile::tempdir_in(dir)?;
     let partial = work.path().join("program");
     let mut go = command("go", [verb, QUICK, "-ldflags=-s -w"]);
     go.args(flags).arg("-o").arg(&partial).arg(package);

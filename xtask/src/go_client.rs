@@ -17,13 +17,13 @@ use crate::{go, tools};
 /// A pinned version of the client.
 struct Client {
     /// Directory in `tests/go-client`.
-    folder: &'static str,
+    dir: &'static str,
     /// Version of the client, used in the name of the cache directory.
     version: &'static str,
 }
 
 const CLIENTS: &[Client] =
-    &[Client { folder: "consul-1.8", version: "v1.7.0" }, Client { folder: "newest", version: "v1.34.5" }];
+    &[Client { dir: "consul-1.8", version: "v1.7.0" }, Client { dir: "newest", version: "v1.34.5" }];
 /// Packages with tests, and the names of the test programs.
 const PACKAGES: &[(&str, &str)] =
     &[("github.com/hashicorp/consul/api", "api.test"), ("github.com/hashicorp/consul/api/watch", "watch.test")];
@@ -62,15 +62,15 @@ pub fn run(log: &Log) -> Result<()> {
 
 impl Client {
     fn path(&self) -> PathBuf {
-        tools::root().join("tests/go-client").join(self.folder)
+        tools::root().join("tests/go-client").join(self.dir)
     }
 
     /// Builds the test programs that are not cached.
     fn build(&self) -> Result<Vec<PathBuf>> {
-        let folder = tools::cache()?.join("bin").join(format!("go-client-{}", self.version));
+        let dir = tools::cache()?.join("bin").join(format!("go-client-{}", self.version));
         let mut programs = Vec::new();
         for (package, name) in PACKAGES {
-            let program = folder.join(name);
+            let program = dir.join(name);
             go::build_tests(&self.path(), package, &program)?;
             programs.push(program);
         }
@@ -89,7 +89,11 @@ impl Client {
             known.extend(list_tests(program, only.unwrap_or("."))?);
             passed.extend(run_tests(program, consul, &selection, log)?);
         }
-        if only.is_some() { judge(&known, &passed, &BTreeMap::new()) } else { judge(&known, &passed, &exceptions) }
+        if only.is_some() {
+            check_results(&known, &passed, &BTreeMap::new())
+        } else {
+            check_results(&known, &passed, &exceptions)
+        }
     }
 }
 
@@ -145,7 +149,7 @@ struct Verdict {
     failed: usize,
 }
 
-fn judge(
+fn check_results(
     known: &BTreeSet<String>,
     passed: &BTreeSet<String>,
     exceptions: &BTreeMap<String, String>,
@@ -187,7 +191,7 @@ mod tests {
     #[test]
     fn a_test_fails_the_stage_unless_it_is_an_exception() {
         let exceptions = BTreeMap::from([("TestC".to_owned(), "later  no such part".to_owned())]);
-        let verdict = judge(&names(&["TestA", "TestB", "TestC"]), &names(&["TestA"]), &exceptions).unwrap();
+        let verdict = check_results(&names(&["TestA", "TestB", "TestC"]), &names(&["TestA"]), &exceptions).unwrap();
         assert_eq!(verdict.failed, 1);
         assert!(
             verdict.text.contains("FAILED: TestB") && verdict.text.contains("not asked: TestC"),
@@ -199,6 +203,6 @@ mod tests {
     #[test]
     fn an_exception_for_nothing_is_an_error() {
         let exceptions = BTreeMap::from([("TestZ".to_owned(), "later".to_owned())]);
-        assert!(judge(&names(&["TestA"]), &names(&["TestA"]), &exceptions).is_err());
+        assert!(check_results(&names(&["TestA"]), &names(&["TestA"]), &exceptions).is_err());
     }
 }

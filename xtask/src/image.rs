@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::kubernetes::images::{bake, bake_programs, make_folders};
+use crate::kubernetes::images::{build_image, image_from_programs, make_dirs};
 use crate::progress::{long_step, step};
 use crate::shell::{command, run};
 use crate::stage::Log;
@@ -51,9 +51,9 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
 pub fn build() -> Result<()> {
     dist()?;
     let archive = archive();
-    step(&format!("image {}", name()), || bake(&context()?, &name(), &archive))?;
+    step(&format!("image {}", name()), || build_image(&context()?, &name(), &archive))?;
     let size = |path: &PathBuf| std::fs::metadata(path).map(|file| file.len()).unwrap_or_default();
-    let sizes = PROGRAMS.map(|program| format!("{program} {}", megabytes(size(&dist_folder().join(program)))));
+    let sizes = PROGRAMS.map(|program| format!("{program} {}", megabytes(size(&dist_dir().join(program)))));
     let compressed = archive.with_extension("tar.gz");
     run(command("gzip", ["--keep", "--force"]).arg(&archive))?;
     println!(
@@ -69,19 +69,19 @@ pub fn build() -> Result<()> {
 /// Builds the image with debug builds, which is much faster. Returns the path of its archive.
 pub fn build_quickly() -> Result<PathBuf> {
     long_step("compile consul and consul-operator, not optimized", 7, || run(&mut build_debug()))?;
-    step(&format!("image {}", name()), || bake_profile("debug"))
+    step(&format!("image {}", name()), || image_from_profile("debug"))
 }
 
 /// Builds the same image for the tests, whose other stages have already built most of it.
 pub fn build_for_tests(log: &Log) -> Result<PathBuf> {
     log.run(&mut build_debug())?;
-    bake_profile("debug")
+    image_from_profile("debug")
 }
 
 /// Builds the image with optimized programs, for measurements.
 pub fn build_for_measurements(log: &Log) -> Result<PathBuf> {
     log.run(tools::cargo().args(["build", "--profile", "dist", "--package", "agent", "--package", "operator"]))?;
-    bake_profile("dist")
+    image_from_profile("dist")
 }
 
 fn build_debug() -> Command {
@@ -91,15 +91,15 @@ fn build_debug() -> Command {
 }
 
 /// Makes the image of the programs in a folder of the target directory.
-fn bake_profile(profile: &str) -> Result<PathBuf> {
-    let folder = tools::target_dir().join("image").join(profile);
-    std::fs::create_dir_all(&folder)?;
-    let programs = PROGRAMS.map(|program| folder.join(program));
+fn image_from_profile(profile: &str) -> Result<PathBuf> {
+    let dir = tools::target_dir().join("image").join(profile);
+    std::fs::create_dir_all(&dir)?;
+    let programs = PROGRAMS.map(|program| dir.join(program));
     for (program, stripped) in PROGRAMS.iter().zip(&programs) {
         run(command("strip", ["-o"]).arg(stripped).arg(tools::target_dir().join(profile).join(program)))?;
     }
-    let archive = folder.join("concord.tar");
-    bake_programs(&programs, &settings()?, &name(), &archive)?;
+    let archive = dir.join("concord.tar");
+    image_from_programs(&programs, &settings()?, &name(), &archive)?;
     Ok(archive)
 }
 
@@ -121,11 +121,11 @@ fn settings() -> Result<String> {
 /// Builds the image twice and checks that both are identical.
 fn compare() -> Result<()> {
     dist()?;
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let mut sums = Vec::new();
     for name_of_try in ["one.tar", "two.tar"] {
-        let archive = folder.path().join(name_of_try);
-        bake(&context()?, &name(), &archive)?;
+        let archive = dir.path().join(name_of_try);
+        build_image(&context()?, &name(), &archive)?;
         sums.push(sha256(&archive)?);
     }
     if sums[0] != sums[1] {
@@ -143,17 +143,17 @@ fn megabytes(bytes: u64) -> String {
 fn dist() -> Result<()> {
     build_agent()?;
     let built = step("consul-operator (static)", || build_static("build", "small", ["--package=operator", "--bins"]))?;
-    std::fs::copy(built.join("consul-operator"), dist_folder().join("consul-operator"))?;
+    std::fs::copy(built.join("consul-operator"), dist_dir().join("consul-operator"))?;
     Ok(())
 }
 
 /// Builds `dist/consul`, the program that is shipped and measured. Returns its path.
 pub fn build_agent() -> Result<PathBuf> {
-    make_folders(&dist_folder())?;
+    make_dirs(&dist_dir())?;
     let arguments =
         ["--package=agent", "--bin=consul", "--"].map(str::to_owned).into_iter().chain(link_order::compiler_flags());
     let built = long_step("consul (static)", 20, || build_static("rustc", "dist", arguments))?;
-    let program = dist_folder().join("consul");
+    let program = dist_dir().join("consul");
     long_step("order the functions of consul", 1, || link_order::relink(&built.join("consul"), &program))?;
     Ok(program)
 }
@@ -178,20 +178,20 @@ fn flags() -> Result<String> {
     ))
 }
 
-fn dist_folder() -> PathBuf {
+fn dist_dir() -> PathBuf {
     tools::root().join("dist")
 }
 
 /// Creates a build context that only contains the files that the last stage copies.
 fn context() -> Result<PathBuf> {
-    let folder = tools::target_dir().join("image/context");
-    let dist = folder.join("dist");
-    make_folders(&dist)?;
-    std::fs::write(folder.join("Dockerfile"), last_stage()?)?;
+    let dir = tools::target_dir().join("image/context");
+    let dist = dir.join("dist");
+    make_dirs(&dist)?;
+    std::fs::write(dir.join("Dockerfile"), last_stage()?)?;
     for program in PROGRAMS {
-        std::fs::copy(dist_folder().join(program), dist.join(program))?;
+        std::fs::copy(dist_dir().join(program), dist.join(program))?;
     }
-    Ok(folder)
+    Ok(dir)
 }
 
 /// Returns the target triple of this machine.

@@ -24,13 +24,13 @@ pub fn stage(log: &Log) -> Result<()> {
 /// Runs the command. `--record` stores the counts; `--release` measures an optimized build without comparing.
 pub fn run_command(arguments: &[String]) -> Result<()> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let (profile, folder) = if arguments == ["--release"] { ("dist", "dist") } else { ("dev", "debug") };
+    let (profile, dir) = if arguments == ["--release"] { ("dist", "dist") } else { ("dev", "debug") };
     let build = ["build", "--workspace", "--bin", "paths", "--profile", profile];
     match arguments.as_slice() {
         [] | ["--record"] | ["--release"] => tools::run(tools::cargo().args(build))?,
         _ => bail!("usage: cargo xtask instructions [--record | --release]"),
     };
-    let counts = measure(folder)?;
+    let counts = measure(dir)?;
     match arguments.as_slice() {
         [] => compare(&counts),
         ["--record"] => {
@@ -46,9 +46,9 @@ fn file() -> PathBuf {
 }
 
 /// Returns the instructions per request of each path.
-fn measure(folder: &str) -> Result<Vec<(String, u64)>> {
+fn measure(dir: &str) -> Result<Vec<(String, u64)>> {
     tools::install_packages(PROGRAMS)?;
-    let program = tools::target_dir().join(folder).join("paths");
+    let program = tools::target_dir().join(dir).join("paths");
     let names = tools::run(&mut Command::new(&program))?;
     let mut counts = Vec::new();
     for name in names.lines() {

@@ -26,7 +26,7 @@ mod soak;
 mod stage;
 mod stage_times;
 mod standalone;
-mod supply;
+mod supply_chain;
 mod test;
 mod tidy;
 mod tools;
@@ -85,7 +85,7 @@ fn main() -> ExitCode {
         "simulate" => simulate::run_command(&rest),
         "instructions" => instructions::run_command(&rest),
         "ui" => ui::build(),
-        "sbom" => supply::write_bills(),
+        "sbom" => supply_chain::write_bills(),
         "tidy" => tidy::run(),
         "" | "help" | "--help" | "-h" => {
             print!("{USAGE}");

@@ -12,7 +12,7 @@ use crate::stage::{self, Log};
 use crate::{go, tools};
 
 /// Name of the cache directory, which contains the versions.
-const FOLDER: &str = "programs-spring-boot-3.5.16-traefik-3.7.13-consul-exporter-0.13.0-go-kit-0.13.0";
+const DIR: &str = "programs-spring-boot-3.5.16-traefik-3.7.13-consul-exporter-0.13.0-go-kit-0.13.0";
 /// Debian packages that the tests need, by program.
 const PACKAGES: &[(&str, &str)] = &[("javac", "default-jdk-headless"), ("mvn", "maven")];
 /// File name of the Spring Boot application.
@@ -35,26 +35,26 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
 
 fn run(log: &Log) -> Result<()> {
     tools::install_packages(PACKAGES)?;
-    let folder = tools::cache()?.join("bin").join(FOLDER);
-    std::fs::create_dir_all(&folder)?;
-    build_spring(log, &folder).context("building the Spring Boot application with Maven")?;
+    let dir = tools::cache()?.join("bin").join(DIR);
+    std::fs::create_dir_all(&dir)?;
+    build_spring(log, &dir).context("building the Spring Boot application with Maven")?;
     for (name, package) in GO_PROGRAMS {
         let source = tools::root().join("tests/clients/tools").join(name);
-        go::build(&source, package, &[], &folder.join(name))?;
+        go::build(&source, package, &[], &dir.join(name))?;
     }
     log.run(&mut tools::build_agent())?;
     let mut command = tools::test_programs(&["programs"]);
-    command.env("CONCORD_PROGRAMS", &folder);
+    command.env("CONCORD_PROGRAMS", &dir);
     log.run(command.args(["--", "--nocapture", "--test-threads", "1"]))
 }
 
 /// Builds the application in `tests/clients/spring` if it is not cached.
-fn build_spring(log: &Log, folder: &Path) -> Result<()> {
-    let target = folder.join(SPRING);
+fn build_spring(log: &Log, dir: &Path) -> Result<()> {
+    let target = dir.join(SPRING);
     if target.exists() {
         return Ok(());
     }
-    let output = tempfile::tempdir_in(folder)?;
+    let output = tempfile::tempdir_in(dir)?;
     let mut maven = Command::new("mvn");
     maven.args(["-q", "-B", "package", &format!("-Doutput={}", output.path().display())]);
     log.run(maven.arg("-f").arg(tools::root().join("tests/clients/spring/pom.xml")))?;

@@ -125,12 +125,12 @@ fn page() -> String {
     let mut foreign: Vec<&Setting> = settings().filter(|setting| setting.support != Support::Works).collect();
     foreign.sort_by_key(|setting| (setting.key.contains('.'), setting.key));
     for setting in foreign {
-        let (treated, why) = match setting.support {
+        let (treated, reason) = match setting.support {
             Support::Works => continue,
-            Support::Moot => ("accepted", setting.doc),
-            Support::NoEffect(why) => ("no effect", why),
+            Support::NoOp => ("accepted", setting.doc),
+            Support::NoEffect(reason) => ("no effect", reason),
         };
-        let _ = writeln!(page, "| {} | {treated} | {} |", names(setting), cell(why));
+        let _ = writeln!(page, "| {} | {treated} | {} |", names(setting), cell(reason));
     }
     page.push_str(OLD);
     for row in RENAMED {
@@ -185,8 +185,8 @@ fn rows(page: &mut String, path: &str, fields: &[Field], depth: usize) {
             FieldKind::ByName(fields) => ("map of blocks", Some((fields, ".NAME."))),
             FieldKind::Free => ("any", None),
             FieldKind::Shell => ("command line", None),
-            FieldKind::NoEffect(why) => {
-                let _ = writeln!(page, "| `{name}` | no effect: {} |", cell(why));
+            FieldKind::NoEffect(reason) => {
+                let _ = writeln!(page, "| `{name}` | no effect: {} |", cell(reason));
                 continue;
             }
         };

@@ -11,7 +11,7 @@ use std::process::{Command, Output, Stdio};
 use anyhow::{Context, Result, bail};
 
 /// Maximum number of bytes of a failed program's output in an error, counted from the end.
-const OUTPUT_SHOWN_BYTES_MAX: usize = 4000;
+const ERROR_OUTPUT_BYTES_MAX: usize = 4000;
 
 /// Creates a command from a program and its arguments.
 pub fn command<S: AsRef<OsStr>>(program: impl AsRef<OsStr>, args: impl IntoIterator<Item = S>) -> Command {
@@ -65,7 +65,7 @@ fn checked(command: &Command, output: &Output) -> Result<String> {
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
     let printed = format!("{stdout}{stderr}");
-    let mut start = printed.len().saturating_sub(OUTPUT_SHOWN_BYTES_MAX);
+    let mut start = printed.len().saturating_sub(ERROR_OUTPUT_BYTES_MAX);
     while !printed.is_char_boundary(start) {
         start += 1;
     }

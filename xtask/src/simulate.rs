@@ -35,7 +35,7 @@ struct Plan {
     seeds: RangeInclusive<u64>,
     jobs: usize,
     /// Name of the bug to inject; empty for none.
-    flaw: String,
+    bug: String,
 }
 
 /// Summary of all seeds.
@@ -51,7 +51,7 @@ impl Plan {
     fn parse(arguments: &[String]) -> Result<Self> {
         let (mut first, mut count) = (1, 1000);
         let jobs = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let mut plan = Self { seeds: 1..=1, jobs, flaw: String::new() };
+        let mut plan = Self { seeds: 1..=1, jobs, bug: String::new() };
         for argument in arguments {
             let (name, value) = argument.split_once('=').unwrap_or((argument, ""));
             let number = || value.parse::<u64>().with_context(|| format!("{argument}: not a number\n\n{USAGE}"));
@@ -60,7 +60,7 @@ impl Plan {
                 "--from" => first = number()?,
                 "--seed" => (first, count) = (number()?, 1),
                 "--jobs" => plan.jobs = usize::try_from(number()?)?.max(1),
-                "--broken" => value.clone_into(&mut plan.flaw),
+                "--broken" => value.clone_into(&mut plan.bug),
                 _ => bail!("unknown option {argument:?}\n\n{USAGE}"),
             }
         }
@@ -84,7 +84,7 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
         }
     })?;
     println!("{}, in {:.0} s", sum.describe(), started.elapsed().as_secs_f64());
-    if plan.flaw.is_empty() { sum.verdict() } else { sum.verdict_on(&plan.flaw) }
+    if plan.bug.is_empty() { sum.verdict() } else { sum.verdict_on(&plan.bug) }
 }
 
 /// Builds the agent's test program and returns its path.
@@ -99,11 +99,11 @@ fn simulate(program: &Path, plan: &Plan, show: impl Fn(&str) + Sync) -> Result<S
     let sum = Mutex::new(Sum::default());
     let seeds = plan.seeds.clone().take_while(|_| !is_found.load(Ordering::Relaxed));
     parallel::for_each(plan.jobs, seeds, |seed| {
-        let text = one_seed(program, seed, &plan.flaw)?;
+        let text = one_seed(program, seed, &plan.bug)?;
         show(&text);
         let mut sum = sum.lock().expect("no worker panics");
         sum.add(seed, text);
-        is_found.store(!plan.flaw.is_empty() && !sum.broken.is_empty(), Ordering::Relaxed);
+        is_found.store(!plan.bug.is_empty() && !sum.broken.is_empty(), Ordering::Relaxed);
         if sum.seeds.is_multiple_of(PROGRESS) {
             println!("{}, in {:.0} s", sum.describe(), started.elapsed().as_secs_f64());
         }
@@ -113,10 +113,10 @@ fn simulate(program: &Path, plan: &Plan, show: impl Fn(&str) + Sync) -> Result<S
 }
 
 /// Runs a seed and returns its output.
-fn one_seed(program: &Path, seed: u64, flaw: &str) -> Result<String> {
+fn one_seed(program: &Path, seed: u64, bug: &str) -> Result<String> {
     let mut command = Command::new(program);
     command.args([TEST, "--exact", "--nocapture", "--test-threads=1"]);
-    command.env("SIMULATION_SEED", seed.to_string()).env("SIMULATION_FLAW", flaw);
+    command.env("SIMULATION_SEED", seed.to_string()).env("SIMULATION_FLAW", bug);
     let output = command.output().context("cannot start the simulation")?;
     let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
     if !output.status.success() {
@@ -157,9 +157,9 @@ impl Sum {
     }
 
     /// Fails if an injected bug was not detected.
-    fn verdict_on(&self, flaw: &str) -> Result<()> {
-        let Some((seed, text)) = self.broken.first() else { bail!("{flaw} was not detected by {} seeds", self.seeds) };
-        println!("{text}\n{flaw} was detected by seed {seed}");
+    fn verdict_on(&self, bug: &str) -> Result<()> {
+        let Some((seed, text)) = self.broken.first() else { bail!("{bug} was not detected by {} seeds", self.seeds) };
+        println!("{text}\n{bug} was detected by seed {seed}");
         Ok(())
     }
 }

@@ -19,11 +19,11 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
         _ => bail!("usage: cargo xtask soak [--minutes=N]"),
     };
     let program = faults::build("soak")?;
-    let folder = tools::target_dir().join("xtask/soak");
-    let mut command = faults::command(&program, TEST, &folder)?;
+    let dir = tools::target_dir().join("xtask/soak");
+    let mut command = faults::command(&program, TEST, &dir)?;
     let status = command.env("SOAK_MINUTES", minutes.to_string()).status().context("cannot start the test")?;
     if !status.success() {
-        bail!("the soak test failed; the logs of its servers are in {}", folder.display());
+        bail!("the soak test failed; the logs of its servers are in {}", dir.display());
     }
-    std::fs::remove_dir_all(&folder).with_context(|| format!("cannot remove {}", folder.display()))
+    std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))
 }

@@ -9,7 +9,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, bail};
 
 /// Maximum number of log lines that are printed after a failure.
-const SHOWN_LINES: usize = 200;
+const PRINTED_LINES: usize = 200;
 
 /// Test counts of the finished stages.
 #[derive(Clone, Copy, Debug, Default)]
@@ -93,7 +93,7 @@ pub fn run(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<
         }
         Err(error) => {
             let lines: Vec<&str> = text.lines().collect();
-            for line in lines.iter().skip(lines.len().saturating_sub(SHOWN_LINES)) {
+            for line in lines.iter().skip(lines.len().saturating_sub(PRINTED_LINES)) {
                 println!("    {line}");
             }
             println!(

@@ -5,7 +5,9 @@ use std::time::Instant;
 use anyhow::{Result, bail};
 
 use crate::stage::{self, Log, Outcome};
-use crate::{clients, crds, go_client, instructions, kubernetes, mesh, operator, reference, standalone, supply, ui};
+use crate::{
+    clients, crds, go_client, instructions, kubernetes, mesh, operator, reference, standalone, supply_chain, ui,
+};
 use crate::{parallel, stage_times, tidy, tools};
 
 /// Name and function of a stage.
@@ -18,7 +20,7 @@ const ALONE: &[Stage] = &[
     ("tidy", |_| tidy::run()),
     ("build", build),
     ("generated", generated),
-    ("supply-chain", supply::stage),
+    ("supply-chain", supply_chain::stage),
     ("unit", unit),
     ("instructions", instructions::stage),
     ("conformance", conformance),

@@ -1,7 +1,7 @@
 //! `cargo xtask tidy`: checks project rules that the compiler does not check. Prints all violations.
 
-mod arrows;
 mod cycles;
+mod dependencies;
 mod documents;
 mod sizes;
 mod sources;
@@ -9,20 +9,20 @@ mod sources;
 use anyhow::{Result, bail};
 
 /// Description of a violation: its location, the rule, and how to fix it.
-pub type Breach = String;
+pub type Violation = String;
 
 /// Runs all checks.
 pub fn run() -> Result<()> {
-    let mut breaches = arrows::check()?;
-    breaches.extend(sources::check()?);
-    breaches.extend(cycles::check()?);
-    breaches.extend(documents::check()?);
-    breaches.extend(sizes::check()?);
-    if breaches.is_empty() {
+    let mut violations = dependencies::check()?;
+    violations.extend(sources::check()?);
+    violations.extend(cycles::check()?);
+    violations.extend(documents::check()?);
+    violations.extend(sizes::check()?);
+    if violations.is_empty() {
         return Ok(());
     }
-    for breach in &breaches {
-        println!("    {breach}");
+    for violation in &violations {
+        println!("    {violation}");
     }
-    bail!("{} violations of the project rules", breaches.len())
+    bail!("{} violations of the project rules", violations.len())
 }

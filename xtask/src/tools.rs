@@ -86,11 +86,11 @@ pub fn target_dir() -> PathBuf {
 
 /// Runs a command and returns its stdout. If it fails, the error contains its stderr.
 pub fn run(command: &mut Command) -> Result<String> {
-    let shown = format!("{command:?}");
-    let output = command.stdin(Stdio::null()).output().with_context(|| format!("cannot start {shown}"))?;
+    let rendered = format!("{command:?}");
+    let output = command.stdin(Stdio::null()).output().with_context(|| format!("cannot start {rendered}"))?;
     if !output.status.success() {
         let text = String::from_utf8_lossy(&output.stderr);
-        bail!("{shown} failed with {}:\n{}{}", output.status, String::from_utf8_lossy(&output.stdout), text);
+        bail!("{rendered} failed with {}:\n{}{}", output.status, String::from_utf8_lossy(&output.stdout), text);
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -47,10 +47,12 @@ pub fn build() -> Result<()> {
     log.run(node(&work, "build.mjs").arg(source().join("dist")))?;
     log.run(&mut tools::build_agent())?;
     tools::install_packages(FONT)?;
-    let pictures = tools::root().join("docs/ui");
-    std::fs::create_dir_all(&pictures)?;
+    let screenshots = tools::root().join("docs/ui");
+    std::fs::create_dir_all(&screenshots)?;
     let mut test = Command::new("node");
-    test.current_dir(&work).env("CONCORD_BIN", tools::target_dir().join("debug/consul")).env("SCREENSHOTS", &pictures);
+    test.current_dir(&work)
+        .env("CONCORD_BIN", tools::target_dir().join("debug/consul"))
+        .env("SCREENSHOTS", &screenshots);
     log.run(test.args(["--test", "--test-reporter=tap"]).args(tests(&work)?))?;
     println!("the web UI is in ui/dist, the screenshots in docs/ui");
     Ok(())
@@ -113,10 +115,10 @@ fn tests(work: &Path) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-fn compare(built: &Path, kept: &Path) -> Result<()> {
+fn compare(built: &Path, committed: &Path) -> Result<()> {
     for entry in std::fs::read_dir(built)? {
         let name = entry?.file_name();
-        let is_same = std::fs::read(built.join(&name))? == std::fs::read(kept.join(&name)).unwrap_or_default();
+        let is_same = std::fs::read(built.join(&name))? == std::fs::read(committed.join(&name)).unwrap_or_default();
         if !is_same {
             bail!("ui/dist/{} is outdated: run cargo xtask ui", name.display());
         }

@@ -196,12 +196,12 @@ fn start_pod(target: &Target) -> Result<String> {
 }
 
 fn resolve(target: &Target) -> Result<String> {
-    let mut answer = String::new();
+    let mut response = String::new();
     wait_until("consul.service.consul in cluster DNS", DNS_MAX, || {
-        answer = exec(target, "nslookup -type=a consul.service.consul")?;
+        response = exec(target, "nslookup -type=a consul.service.consul")?;
         Ok(true)
     })?;
-    Ok(answer)
+    Ok(response)
 }
 
 fn exec(target: &Target, shell: &str) -> Result<String> {

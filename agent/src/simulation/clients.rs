@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::{Blob, Deregistration, Key, KvChange, KvVerb, NodeService, Registration, Session, SessionId, TxnOp};
 use rpc::connection::CallError;
-use rpc::frame::Lane;
+use rpc::frame::ConnectionKind;
 use rpc::message::{self, Method};
 use rpc::pool::Target;
 use server::request::{
@@ -14,7 +14,7 @@ use server::request::{
 };
 use tokio::time::sleep;
 
-use super::judge::{History, Hold, Op, WatchResponse};
+use super::invariants::{History, LockPeriod, Op, WatchResponse};
 use super::linear::Call;
 use super::{host, servers, world};
 
@@ -23,7 +23,7 @@ const PAIR_TIME: Duration = Duration::from_secs(3);
 /// Number of pairs of keys in use at the same time; another pair is in the catalog.
 const PAIRS: u64 = 2;
 /// Timeout of a request.
-const PATIENCE: Duration = Duration::from_secs(9);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(9);
 /// TTL of the sessions in the lock test.
 pub const TTL: Duration = Duration::from_secs(2);
 /// Lock-delay of these sessions.
@@ -76,7 +76,7 @@ fn fresh() -> u32 {
 
 /// Reason why a request has no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoAnswer {
+pub enum NoResponse {
     /// The request was certainly not executed.
     ProposeError,
     /// The request may have been executed.
@@ -84,32 +84,32 @@ pub enum NoAnswer {
 }
 
 /// Sends a request to a server, as a client agent does.
-pub async fn ask(server: usize, action: Action) -> Result<Response, NoAnswer> {
-    let address = world::with(|world| world.address(server)).ok_or(NoAnswer::ProposeError)?;
-    let target = Target { address, server: None, lane: Lane::Requests };
+pub async fn send(server: usize, action: Action) -> Result<Response, NoResponse> {
+    let address = world::with(|world| world.address(server)).ok_or(NoResponse::ProposeError)?;
+    let target = Target { address, server: None, connection_kind: ConnectionKind::Requests };
     let limit = match &action {
         Action::Read(options, _) if options.min_index > 0 => WAIT + WAIT / 8,
-        _ => PATIENCE,
+        _ => REQUEST_TIMEOUT,
     };
     let request = Request { datacenter: String::new(), token: model::Token::default(), action };
-    let answer = world::call(target, Method::Request as u8, message::encode(&request), limit).await;
-    match answer {
-        Ok(bytes) => message::decode_answer(&bytes).map_err(|error| match error.kind {
-            ErrorKind::NoLeader | ErrorKind::Busy | ErrorKind::BadRequest => NoAnswer::ProposeError,
-            _ => NoAnswer::Unknown,
+    let response = world::call(target, Method::Request as u8, message::encode(&request), limit).await;
+    match response {
+        Ok(bytes) => message::decode_response(&bytes).map_err(|error| match error.kind {
+            ErrorKind::NoLeader | ErrorKind::Busy | ErrorKind::BadRequest => NoResponse::ProposeError,
+            _ => NoResponse::Unknown,
         }),
-        Err(CallError::Lost(_)) => Err(NoAnswer::Unknown),
-        Err(CallError::NotSent(_) | CallError::Refused) => Err(NoAnswer::ProposeError),
+        Err(CallError::Lost(_)) => Err(NoResponse::Unknown),
+        Err(CallError::NotSent(_) | CallError::Refused) => Err(NoResponse::ProposeError),
     }
 }
 
-async fn ask_any(action: Action) -> Result<Response, NoAnswer> {
-    ask(between(1, servers::all().len() as u64) as usize, action).await
+async fn send_to_any(action: Action) -> Result<Response, NoResponse> {
+    send(between(1, servers::all().len() as u64) as usize, action).await
 }
 
-async fn read(query: Query, options: ReadOptions) -> Result<(ReadMeta, Answer), NoAnswer> {
-    match ask_any(Action::Read(options, query)).await? {
-        Response::Read(meta, Body::Rows(answer)) => Ok((meta, answer)),
+async fn read(query: Query, options: ReadOptions) -> Result<(ReadMeta, Answer), NoResponse> {
+    match send_to_any(Action::Read(options, query)).await? {
+        Response::Read(meta, Body::Rows(response)) => Ok((meta, response)),
         other => panic!("unexpected answer to a read: {other:?}"),
     }
 }
@@ -154,18 +154,18 @@ impl Pair {
         }
     }
 
-    async fn read(self, options: ReadOptions) -> Result<[Option<u32>; 2], NoAnswer> {
+    async fn read(self, options: ReadOptions) -> Result<[Option<u32>; 2], NoResponse> {
         match self {
             Self::Keys(_) => {
                 let prefix = Key::from(format!("{self:?}/").as_str());
-                let (_, answer) = read(Query::KvList { prefix, times: false }, options).await?;
-                let Answer::Kv(rows) = answer else { panic!("no keys: {answer:?}") };
+                let (_, response) = read(Query::KvList { prefix, times: false }, options).await?;
+                let Answer::Kv(rows) = response else { panic!("no keys: {response:?}") };
                 let value = |slot| rows.iter().find(|row| row.key == self.key(slot)).map(|row| number(&row.value));
                 Ok([value(0), value(1)])
             }
             Self::Services(_) => {
-                let (_, answer) = read(Query::NodeServices { node: NODE.into() }, options).await?;
-                let Answer::NodeServices(node) = answer else { panic!("no services: {answer:?}") };
+                let (_, response) = read(Query::NodeServices { node: NODE.into() }, options).await?;
+                let Answer::NodeServices(node) = response else { panic!("no services: {response:?}") };
                 let port = |slot| Some(node.as_ref()?.services.get(&self.service(slot))?.port as u32);
                 Ok([port(0), port(1)])
             }
@@ -194,9 +194,9 @@ pub async fn use_pairs() {
             PAIRS => Pair::Services(phase),
             at => Pair::Keys(phase * PAIRS + at),
         };
-        let began = time();
+        let started = time();
         if let Some((operation, is_answered)) = one_turn(pair).await {
-            let call = Call { began, ended: is_answered.then(time), operation };
+            let call = Call { started, ended: is_answered.then(time), operation };
             world::with(|world| world.note(&format!("{pair:?} {call:?}")));
             note(|history| history.pairs.entry(pair).or_default().push(call));
         }
@@ -209,18 +209,20 @@ pub async fn read_all_pairs() {
     let pairs: Vec<Pair> = HISTORY.with_borrow(|history| history.pairs.keys().copied().collect());
     for pair in pairs {
         let options = || ReadOptions { consistency: Consistency::Consistent, ..ReadOptions::default() };
-        let (began, mut tries) = (time(), 0);
+        let (started, mut tries) = (time(), 0);
         let seen = loop {
             tries += 1;
             match pair.read(options()).await {
                 Ok(seen) => break seen,
                 Err(_) if tries < 100 => rest(50, 100).await,
                 Err(error) => {
-                    return world::with(|world| world.accuse(format!("no answer in calm weather: {error:?}")));
+                    return world::with(|world| {
+                        world.record_violation(format!("no response without faults: {error:?}"));
+                    });
                 }
             }
         };
-        let call = Call { began, ended: Some(time()), operation: Op::GetBoth { seen } };
+        let call = Call { started, ended: Some(time()), operation: Op::GetBoth { seen } };
         note(|history| history.pairs.entry(pair).or_default().push(call));
     }
     note(|history| history.is_complete = true);
@@ -229,16 +231,16 @@ pub async fn read_all_pairs() {
 /// Executes an operation. Returns it and whether its result is known; `None` if it was certainly not executed.
 async fn one_turn(pair: Pair) -> Option<(Op, bool)> {
     let slot = between(0, 1) as usize;
-    let done = |operation: Op, answer: Result<bool, NoAnswer>| match answer {
+    let done = |operation: Op, response: Result<bool, NoResponse>| match response {
         Ok(_) => Some((operation, true)),
-        Err(NoAnswer::Unknown) => Some((operation, false)),
-        Err(NoAnswer::ProposeError) => None,
+        Err(NoResponse::Unknown) => Some((operation, false)),
+        Err(NoResponse::ProposeError) => None,
     };
     match between(0, 11) {
         0..=3 => {
             let value = Some(fresh()).filter(|_| between(0, 5) > 0);
-            let answer = written(pair.write(slot, value)).await;
-            done(Op::Put { slot, value }, answer)
+            let response = written(pair.write(slot, value)).await;
+            done(Op::Put { slot, value }, response)
         }
         4..=6 => pair.read(fresh_enough()).await.ok().map(|seen| (Op::GetBoth { seen }, true)),
         7 | 8 if matches!(pair, Pair::Keys(_)) => {
@@ -248,23 +250,23 @@ async fn one_turn(pair: Pair) -> Option<(Op, bool)> {
             rest(0, 30).await;
             let value = fresh();
             // The earlier read is not part of this operation. It only provided the index of the expected value.
-            let answer = written(Write::Kv(change(KvVerb::Cas, pair.key(slot), value, index))).await;
-            done(Op::Cas { slot, expected, value, done: answer.ok() }, answer)
+            let response = written(Write::Kv(change(KvVerb::Cas, pair.key(slot), value, index))).await;
+            done(Op::Cas { slot, expected, value, done: response.ok() }, response)
         }
         _ if matches!(pair, Pair::Keys(_)) => {
             let values = [fresh(), fresh()];
             let set = |slot: usize| TxnOp::Kv(change(KvVerb::Set, pair.key(slot), values[slot], 0));
-            let answer = written(Write::Txn(vec![set(0), set(1)])).await;
-            done(Op::SetBoth { values }, answer)
+            let response = written(Write::Txn(vec![set(0), set(1)])).await;
+            done(Op::SetBoth { values }, response)
         }
         _ => None,
     }
 }
 
-async fn written(write: Write) -> Result<bool, NoAnswer> {
-    match ask_any(Action::Write(write)).await? {
+async fn written(write: Write) -> Result<bool, NoResponse> {
+    match send_to_any(Action::Write(write)).await? {
         Response::Written(done) => Ok(done),
-        Response::Txn(answer) if answer.errors.is_empty() => Ok(true),
+        Response::Txn(response) if response.errors.is_empty() => Ok(true),
         other => panic!("unexpected answer to a write: {other:?}"),
     }
 }
@@ -280,13 +282,13 @@ pub async fn use_lock() {
             ttl: format!("{}s", TTL.as_secs()),
             ..Session::default()
         };
-        let began = time();
-        let created = ask_any(Action::Write(Write::SessionCreate(session))).await;
+        let started = time();
+        let created = send_to_any(Action::Write(Write::SessionCreate(session))).await;
         if created.is_ok() {
-            hold(&id, began).await;
+            hold(&id, started).await;
         } else {
             // The node of the session may not exist yet.
-            let _ = ask_any(Action::Write(registration(None).into())).await;
+            let _ = send_to_any(Action::Write(registration(None).into())).await;
         }
         rest(10, 400).await;
     }
@@ -296,45 +298,46 @@ pub async fn use_lock() {
 async fn hold(id: &SessionId, mut renewed: Duration) {
     let lock = |verb| Write::Kv(KvChange { session: id.clone(), ..change(verb, Key::from("lock"), 1, 0) });
     while !is_over() && time() < renewed + TTL * 2 {
-        let asked = time();
-        match ask_any(Action::Write(lock(KvVerb::Lock))).await {
+        let requested_at = time();
+        match send_to_any(Action::Write(lock(KvVerb::Lock))).await {
             Ok(Response::Locked { fencing_token }) => {
                 let ended = time();
                 let mut until = renewed + TTL + LOCK_DELAY;
                 for _ in 0..between(0, 4) {
                     rest(50, 900).await;
-                    let began = time();
+                    let started = time();
                     let renewal = Action::Cluster(Cluster::RenewSession { id: id.clone() });
-                    if let Ok(Response::Renewed(Some(_))) = ask_any(renewal).await {
-                        until = began + TTL + LOCK_DELAY;
+                    if let Ok(Response::Renewed(Some(_))) = send_to_any(renewal).await {
+                        until = started + TTL + LOCK_DELAY;
                     }
                 }
                 let end = time();
                 match between(0, 2) {
                     0 => {
                         until = until.min(end);
-                        let _ = ask_any(Action::Write(lock(KvVerb::Unlock))).await;
+                        let _ = send_to_any(Action::Write(lock(KvVerb::Unlock))).await;
                     }
                     1 => {
                         until = until.min(end + LOCK_DELAY);
-                        let _ = ask_any(Action::Write(Write::SessionDestroy(id.clone()))).await;
+                        let _ = send_to_any(Action::Write(Write::SessionDestroy(id.clone()))).await;
                     }
                     _ => {}
                 }
-                let hold = Hold { fencing_token, asked, ended, until };
+                let hold = LockPeriod { fencing_token, requested_at, ended, until };
                 world::with(|world| world.note(&format!("{hold:?}")));
                 return note(|history| history.holds.push(hold));
             }
             Ok(_) => {}
             // The session may hold the lock.
-            Err(NoAnswer::Unknown) => return,
-            Err(NoAnswer::ProposeError) => {}
+            Err(NoResponse::Unknown) => return,
+            Err(NoResponse::ProposeError) => {}
         }
         rest(20, 120).await;
-        let began = time();
-        if let Ok(Response::Renewed(Some(_))) = ask_any(Action::Cluster(Cluster::RenewSession { id: id.clone() })).await
+        let started = time();
+        if let Ok(Response::Renewed(Some(_))) =
+            send_to_any(Action::Cluster(Cluster::RenewSession { id: id.clone() })).await
         {
-            renewed = began;
+            renewed = started;
         }
     }
 }
@@ -366,14 +369,14 @@ pub async fn watch(watcher: usize) {
     let mut index = 0;
     loop {
         let options = ReadOptions { min_index: index, wait_ms: WAIT.as_millis() as u64, ..ReadOptions::default() };
-        let asked = time();
+        let requested_at = time();
         match read(Query::KvGet { key: Key::from("watched"), times: false }, options).await {
             Ok((meta, Answer::Kv(rows))) => {
                 let value = rows.first().map_or(0, |row| number(&row.value));
                 let modified = rows.first().map_or(0, |row| row.modify_index);
                 index = meta.index;
-                let sight = WatchResponse { asked, at: time(), index, value, modified };
-                note(|history| history.sights.entry(watcher).or_default().push(sight));
+                let response = WatchResponse { requested_at, at: time(), index, value, modified };
+                note(|history| history.watch_responses.entry(watcher).or_default().push(response));
             }
             Ok(other) => panic!("unexpected answer to a watch: {other:?}"),
             Err(_) => rest(10, 100).await,

@@ -25,7 +25,7 @@ const SECTOR: usize = 512;
 thread_local! {
     static DISKS: RefCell<Disks> = RefCell::new(Disks::default());
     /// Set while the simulation itself changes files.
-    static IS_BESIDE: Cell<bool> = const { Cell::new(false) };
+    static IS_UNTRACKED: Cell<bool> = const { Cell::new(false) };
     static HAS_DEATH: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -33,7 +33,7 @@ thread_local! {
 struct Disks {
     root: PathBuf,
     disks: Vec<Disk>,
-    open: BTreeMap<c_int, Open>,
+    open: BTreeMap<c_int, OpenFile>,
     saved: u64,
     loses_syncs: bool,
 }
@@ -62,12 +62,12 @@ pub struct Handle(pub c_int);
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        host::close_beside(self.0);
+        host::close_untracked(self.0);
     }
 }
 
 #[derive(Clone)]
-struct Open {
+struct OpenFile {
     disk: usize,
     path: PathBuf,
     identity: u64,
@@ -84,7 +84,7 @@ enum Change {
 
 impl Change {
     /// Returns the directory whose sync makes the change durable; `None` for changes of contents.
-    fn folder(&self) -> Option<&Path> {
+    fn dir(&self) -> Option<&Path> {
         match self {
             Self::Written { .. } => None,
             Self::Created { path } | Self::Removed { path, .. } | Self::Renamed { to: path, .. } => path.parent(),
@@ -136,7 +136,7 @@ impl Disk {
 
 /// Runs a function on the disks, unless this thread is already using them.
 fn with<T>(act: impl FnOnce(&mut Disks) -> T) -> Option<T> {
-    if IS_BESIDE.get() {
+    if IS_UNTRACKED.get() {
         return None;
     }
     DISKS.try_with(|disks| disks.try_borrow_mut().ok().map(|mut disks| act(&mut disks))).ok().flatten()
@@ -178,9 +178,9 @@ pub fn open(path: &Path, flags: c_int, real: impl Fn() -> c_int) -> Result<c_int
             return Some(Ok(file));
         }
         let writes = flags & libc::O_ACCMODE != libc::O_RDONLY;
-        let beside = if writes { host::open_beside(path).map(Rc::new) } else { None };
+        let beside = if writes { host::open_untracked(path).map(Rc::new) } else { None };
         let identity = std::fs::metadata(path).map_or(0, |facts| facts.ino());
-        disks.open.insert(file, Open { disk: at, path: path.to_owned(), identity, beside });
+        disks.open.insert(file, OpenFile { disk: at, path: path.to_owned(), identity, beside });
         if is_new {
             disks.disks[at].unsynced.push(Change::Created { path: path.to_owned() });
         }
@@ -269,10 +269,10 @@ pub fn sync(file: c_int) -> Result<()> {
         }
         let is_durable = |change: &Change| match change {
             Change::Written { identity, .. } => *identity == open.identity,
-            names => names.folder() == Some(&open.path),
+            names => names.dir() == Some(&open.path),
         };
-        let (durable, kept) = std::mem::take(&mut disk.unsynced).into_iter().partition(|change| is_durable(change));
-        disk.unsynced = kept;
+        let (durable, pending) = std::mem::take(&mut disk.unsynced).into_iter().partition(|change| is_durable(change));
+        disk.unsynced = pending;
         disk.end(durable)
     });
     let durable: Vec<Change> = forgotten.unwrap_or_else(|| Ok(Vec::new()))?;
@@ -372,21 +372,21 @@ pub fn thaw(disk: usize) {
 /// were lost completely or in part.
 pub fn cut_power(disk: usize, random: &mut StdRng) -> usize {
     let Some(unsynced) = with(|disks| std::mem::take(&mut disks.disks[disk].unsynced)) else { return 0 };
-    let names = unsynced.iter().filter(|change| change.folder().is_some()).count();
-    let names_kept = random.random_range(0..=names);
-    IS_BESIDE.set(true);
+    let names = unsynced.iter().filter(|change| change.dir().is_some()).count();
+    let durable_names = random.random_range(0..=names);
+    IS_UNTRACKED.set(true);
     let mut name = names;
     let mut lost = 0;
     for change in unsynced.into_iter().rev() {
-        if change.folder().is_some() {
+        if change.dir().is_some() {
             name -= 1;
-            if name < names_kept {
+            if name < durable_names {
                 continue;
             }
         }
         lost += usize::from(take_back(change, random));
     }
-    IS_BESIDE.set(false);
+    IS_UNTRACKED.set(false);
     lost
 }
 
@@ -426,12 +426,12 @@ fn take_back_bytes(
         // Sectors are aligned to the file, not to the write.
         let end = (at + SECTOR - (offset as usize + at) % SECTOR).min(before.len());
         if mode == 1 || random.random() {
-            host::write_beside(file.0, offset + at as u64, &before[at..end]);
+            host::write_untracked(file.0, offset + at as u64, &before[at..end]);
         }
         at = end;
     }
     if mode == 1 && random.random() {
-        host::truncate_beside(file.0, old_length);
+        host::truncate_untracked(file.0, old_length);
     }
     true
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::Rng as _;
 use server::request::{Action, Cluster};
 
-use super::clients::ask;
+use super::clients::send;
 use super::servers::{all, give_new_address, kill, start};
 use super::world::{self, CLIENTS, FaultConditions};
 use super::{disk, host};
@@ -39,10 +39,10 @@ fn victim() -> usize {
 }
 
 /// Chooses random conditions of the network and the disks.
-pub fn change_weather() {
+pub fn change_conditions() {
     world::with(|world| {
         let random = &mut world.random;
-        world.weather = FaultConditions {
+        world.conditions = FaultConditions {
             latency_us: [200, 1_000, 5_000, 30_000][random.random_range(0..4)],
             late_permille: [0, 0, 5, 40][random.random_range(0..4)],
             broken_permille: [0, 0, 2, 20][random.random_range(0..4)],
@@ -53,14 +53,14 @@ pub fn change_weather() {
 }
 
 /// Injects faults until `end`, in nanoseconds since the start, and counts them.
-pub fn trouble(end: u64) {
+pub fn inject_faults(end: u64) {
     if host::now() >= end {
         return;
     }
     world::with(|world| world.faults += 1);
     one_fault();
     let pause = Duration::from_millis(between(50, PAUSE_MAX.as_millis() as u64));
-    world::after(pause, move || trouble(end));
+    world::after(pause, move || inject_faults(end));
 }
 
 fn restart_later(server: usize, most_ms: u64) {
@@ -111,7 +111,7 @@ fn one_fault() {
             disk::set_full(server - 1, true);
             world::after(Duration::from_millis(between(500, 5000)), move || disk::set_full(server - 1, false));
         }
-        10 => change_weather(),
+        10 => change_conditions(),
         11 => {
             kill(server, chance(), false);
             give_new_address(server);
@@ -136,7 +136,7 @@ fn one_fault() {
 fn cluster(change: Cluster) {
     let server = leader();
     world::on_machine(CLIENTS, move || {
-        tokio::spawn(async move { ask(server, Action::Cluster(change)).await });
+        tokio::spawn(async move { send(server, Action::Cluster(change)).await });
     });
 }
 
@@ -160,10 +160,10 @@ fn block(ways: &[(usize, usize)]) {
 }
 
 /// Ends all faults: restores the network, frees disk space and starts all stopped servers.
-pub fn calm() {
+pub fn heal() {
     world::with(|world| {
         world.heal();
-        world.weather = FaultConditions { latency_us: 500, disk_us: 500, ..FaultConditions::default() };
+        world.conditions = FaultConditions { latency_us: 500, disk_us: 500, ..FaultConditions::default() };
         world.note("calm");
     });
     for server in all() {

@@ -235,7 +235,7 @@ unsafe extern "C" fn unlink(path: *const c_char) -> c_int {
 }
 
 /// Opens a file for the simulation itself, bypassing the functions above.
-pub fn open_beside(path: &Path) -> Option<Handle> {
+pub fn open_untracked(path: &Path) -> Option<Handle> {
     let path = std::ffi::CString::new(path.as_os_str().as_bytes()).ok()?;
     let flags = libc::O_RDWR | libc::O_CLOEXEC;
     // SAFETY: the path is a C string that outlives the call.
@@ -243,21 +243,21 @@ pub fn open_beside(path: &Path) -> Option<Handle> {
     (file >= 0).then_some(Handle(file))
 }
 
-/// Closes a file opened by [`open_beside`].
-pub fn close_beside(file: c_int) {
+/// Closes a file opened by [`open_untracked`].
+pub fn close_untracked(file: c_int) {
     // SAFETY: the calling handle owns the file descriptor.
     unsafe { libc::syscall(libc::SYS_close, file) };
 }
 
 /// Writes to a file, bypassing the functions above.
-pub fn write_beside(file: c_int, offset: u64, bytes: &[u8]) {
+pub fn write_untracked(file: c_int, offset: u64, bytes: &[u8]) {
     // SAFETY: the buffer outlives the call.
     let done = unsafe { libc::syscall(libc::SYS_pwrite64, file, bytes.as_ptr(), bytes.len(), offset) };
     assert_eq!(done, bytes.len() as i64, "the disk below the simulation is full");
 }
 
 /// Sets the length of a file, bypassing the functions above.
-pub fn truncate_beside(file: c_int, length: u64) {
+pub fn truncate_untracked(file: c_int, length: u64) {
     // SAFETY: the call takes no pointers.
     unsafe { libc::syscall(libc::SYS_ftruncate, file, length) };
 }

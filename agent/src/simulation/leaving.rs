@@ -41,7 +41,9 @@ fn leave_together(seed: u64, root: &Path) -> Vec<String> {
     let random = &mut rand::rngs::StdRng::seed_from_u64(seed);
     world::create(seed, SERVERS + 1);
     disk::format(root, SERVERS, false);
-    world::with(|world| world.weather = world::FaultConditions { latency_us: 500, disk_us: 500, ..Default::default() });
+    world::with(|world| {
+        world.conditions = world::FaultConditions { latency_us: 500, disk_us: 500, ..Default::default() }
+    });
     let (snapshot_threshold, trailing_logs) = (5000, 50);
     servers::prepare(servers::Plan { root: root.to_owned(), expect: SERVERS, snapshot_threshold, trailing_logs });
     servers::all().for_each(servers::start);

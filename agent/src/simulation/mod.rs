@@ -9,9 +9,9 @@ mod clients;
 mod disk;
 mod faults;
 mod host;
-mod judge;
+mod invariants;
 mod leaving;
-#[path = "../../../tests/src/linear.rs"]
+#[path = "../../../tests/src/linearizability.rs"]
 mod linear;
 mod run;
 mod servers;

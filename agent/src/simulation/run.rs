@@ -12,7 +12,7 @@ use rand::Rng as _;
 use super::{clients, disk, faults, host, servers, world};
 
 /// Minimum and maximum time with faults, and the time without faults after it.
-const TROUBLE: (u64, u64) = (5, 25);
+const FAULT_TIME: (u64, u64) = (5, 25);
 const PEACE: Duration = Duration::from_secs(22);
 /// Part of the time without faults in which the clients are still active.
 const LAST_WORK: Duration = Duration::from_secs(15);
@@ -56,8 +56,8 @@ pub fn on_simulated_thread<T: Send + 'static>(seed: u64, run: impl FnOnce(&Path)
         }));
     });
     // Created outside the simulated thread, because its name is random.
-    let folder = tempfile::Builder::new().prefix("simulation").tempdir_in(memory_folder()).expect("a folder");
-    let root = folder.path().to_owned();
+    let dir = tempfile::Builder::new().prefix("simulation").tempdir_in(memory_dir()).expect("a folder");
+    let root = dir.path().to_owned();
     let thread = std::thread::Builder::new().stack_size(16 * 1024 * 1024).spawn(move || {
         host::simulate(seed);
         run(&root)
@@ -65,9 +65,9 @@ pub fn on_simulated_thread<T: Send + 'static>(seed: u64, run: impl FnOnce(&Path)
     thread.expect("a thread").join().expect("the simulation itself does not panic")
 }
 
-fn simulate(seed: u64, flaw: Option<InjectedBug>) -> Verdict {
+fn simulate(seed: u64, bug: Option<InjectedBug>) -> Verdict {
     on_simulated_thread(seed, move |root| {
-        fault_injection::set_flaw(flaw);
+        fault_injection::set_bug(bug);
         run(seed, root)
     })
 }
@@ -86,34 +86,34 @@ fn run(seed: u64, root: &Path) -> Verdict {
     };
     world::with(|world| world.note(&format!("{count} servers, {} begin", plan.expect)));
     servers::prepare(plan);
-    faults::change_weather();
+    faults::change_conditions();
     (1..=expect).for_each(servers::start);
     clients::start(random.random_range(2..6), random.random_range(0..4), random.random_range(1..3));
 
-    let trouble = Duration::from_secs(random.random_range(TROUBLE.0..TROUBLE.1));
-    let calm = trouble.as_nanos() as u64;
-    world::after(Duration::from_secs(random.random_range(0..4)), move || faults::trouble(calm));
-    world::run_until(calm);
-    faults::calm();
-    let end = calm + LAST_WORK.as_nanos() as u64;
+    let inject_faults = Duration::from_secs(random.random_range(FAULT_TIME.0..FAULT_TIME.1));
+    let heal = inject_faults.as_nanos() as u64;
+    world::after(Duration::from_secs(random.random_range(0..4)), move || faults::inject_faults(heal));
+    world::run_until(heal);
+    faults::heal();
+    let end = heal + LAST_WORK.as_nanos() as u64;
     clients::end_at(end);
     world::run_until(end);
     world::on_machine(world::CLIENTS, || drop(tokio::spawn(clients::read_all_pairs())));
-    world::run_until(calm + PEACE.as_nanos() as u64);
+    world::run_until(heal + PEACE.as_nanos() as u64);
     let converged = converge();
     let mut history = clients::take_history();
     // Messages sent before the last change of the network can be delayed by up to the timeout of a connection.
-    let mut broken = history.judge(Duration::from_nanos(calm) + Duration::from_secs(9));
+    let mut broken = history.find_violations(Duration::from_nanos(heal) + Duration::from_secs(9));
     broken.extend(converged.err());
     let calls: usize = history.pairs.values().map(Vec::len).sum();
-    let (holds, sights) = (history.holds.len(), history.sights.values().map(Vec::len).sum::<usize>());
+    let (holds, watch_responses) = (history.holds.len(), history.watch_responses.values().map(Vec::len).sum::<usize>());
     let verdict = world::with(|world| {
         broken.append(&mut world.violations);
         broken.append(&mut take_panics());
         let (faults, messages) = (world.faults, world.messages);
         let disk: u64 = (0..count).map(disk::operations).sum();
         let facts = format!(
-            "calls={calls} holds={holds} sights={sights} faults={faults} messages={messages} disk-operations={disk}"
+            "calls={calls} holds={holds} sights={watch_responses} faults={faults} messages={messages} disk-operations={disk}"
         );
         Verdict { broken, trace: world.trace(), facts }
     });
@@ -122,7 +122,7 @@ fn run(seed: u64, root: &Path) -> Verdict {
 }
 
 /// Returns a directory in memory, if possible.
-fn memory_folder() -> PathBuf {
+fn memory_dir() -> PathBuf {
     let memory = Path::new("/dev/shm");
     if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() }
 }
@@ -170,12 +170,12 @@ pub fn variable(name: &str) -> Option<String> {
 fn one_seed() {
     let seed = variable("SIMULATION_SEED").and_then(|seed| seed.parse().ok()).unwrap_or(1);
     let wanted = variable("SIMULATION_FLAW").unwrap_or_default();
-    let flaw = FLAWS.iter().find(|(name, _)| *name == wanted).map(|(_, flaw)| *flaw);
-    assert!(flaw.is_some() || wanted.is_empty(), "no flaw has the name {wanted:?}");
+    let bug = FLAWS.iter().find(|(name, _)| *name == wanted).map(|(_, bug)| *bug);
+    assert!(bug.is_some() || wanted.is_empty(), "no flaw has the name {wanted:?}");
     if let Some(level) = variable("SIMULATION_LOG") {
         tracing_subscriber::fmt().with_env_filter(level).with_writer(std::io::stderr).init();
     }
-    let verdict = simulate(seed, flaw);
+    let verdict = simulate(seed, bug);
     let word = if verdict.broken.is_empty() { "kept" } else { "BROKEN" };
     println!("simulation: seed={seed} {word} trace={:016x} {}", verdict.trace, verdict.facts);
     for broken in &verdict.broken {

@@ -50,7 +50,7 @@ struct Fleet {
     /// Number of address changes of each server.
     moves: BTreeMap<usize, u8>,
     /// State of each server as seen by each other one, and the time since which it is unreachable.
-    opinions: BTreeMap<(usize, usize), (KnownServer, Option<u64>)>,
+    member_states: BTreeMap<(usize, usize), (KnownServer, Option<u64>)>,
 }
 
 thread_local! {
@@ -88,13 +88,13 @@ pub fn start(server: usize) {
 }
 
 async fn serve(server: usize, address: SocketAddr, plan: Plan) {
-    let folder = plan.root.join((server - 1).to_string());
+    let dir = plan.root.join((server - 1).to_string());
     let pool = ConnectionPool::with_transport(world::transport);
-    let directory = Directory::new(pool.clone(), Some(folder.join("servers.json")));
+    let directory = Directory::new(pool.clone(), Some(dir.join("servers.json")));
     let settings = RaftSettings {
         snapshot_threshold: plan.snapshot_threshold,
         trailing_logs: plan.trailing_logs,
-        ..RaftSettings::new(id_of(server), name_of(server).as_str().into(), address, Some(folder))
+        ..RaftSettings::new(id_of(server), name_of(server).as_str().into(), address, Some(dir))
     };
     let raft = match RaftNode::start(settings, state::Store::new(), directory.clone(), pool.clone()).await {
         Ok(raft) => raft,
@@ -107,8 +107,8 @@ async fn serve(server: usize, address: SocketAddr, plan: Plan) {
     tokio::spawn(async move { observer.sessions().observe_lock_delays(observer.raft().reader()).await });
     tokio::spawn(lead(local.clone()));
     let expect = if server <= plan.expect { plan.expect as u32 } else { 0 };
-    let duties = MembershipManager::new(local, expect, Rules::default());
-    tokio::spawn(async move { duties.run().await });
+    let manager = MembershipManager::new(local, expect, Rules::default());
+    tokio::spawn(async move { manager.run().await });
     let reason = raft.stopped().await;
     give_up(server, &format!("Raft stopped: {reason}"));
 }
@@ -117,11 +117,11 @@ async fn serve(server: usize, address: SocketAddr, plan: Plan) {
 fn give_up(server: usize, cause: &str) {
     // The path of the directory differs between runs.
     let cause = cause.replace(&*with(|fleet| fleet.plan.root.display().to_string()), "");
-    let is_excused = disk::is_dead(server - 1) || disk::had_fault(server - 1);
+    let is_expected = disk::is_dead(server - 1) || disk::had_fault(server - 1);
     world::with(|world| {
         world.note(&format!("server {server} {cause}"));
-        if !is_excused {
-            world.accuse(format!("server {server} gave up without a fault of its disk: {cause}"));
+        if !is_expected {
+            world.record_violation(format!("server {server} gave up without a fault of its disk: {cause}"));
         }
     });
     world::after(Duration::ZERO, move || kill(server, false, false));
@@ -211,7 +211,7 @@ fn opinion(observer: usize, other: usize) -> Option<KnownServer> {
     with(|fleet| {
         let expect = if other <= fleet.plan.expect { fleet.plan.expect as u32 } else { 0 };
         let Some(address) = address else {
-            let (known, gone_since) = fleet.opinions.get_mut(&(observer, other))?;
+            let (known, gone_since) = fleet.member_states.get_mut(&(observer, other))?;
             let since = *gone_since.get_or_insert(now);
             if known.status == MemberStatus::Alive && now - since > SUSPICION.as_nanos() as u64 {
                 (known.status, known.since) = (MemberStatus::Failed, Instant::now());
@@ -229,7 +229,7 @@ fn opinion(observer: usize, other: usize) -> Option<KnownServer> {
             takes_tls: false,
             since: Instant::now(),
         };
-        let (known, gone_since) = fleet.opinions.entry((observer, other)).or_insert_with(|| (fresh.clone(), None));
+        let (known, gone_since) = fleet.member_states.entry((observer, other)).or_insert_with(|| (fresh.clone(), None));
         *gone_since = None;
         if known.status != MemberStatus::Alive || known.address != address {
             *known = fresh;

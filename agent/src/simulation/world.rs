@@ -35,8 +35,8 @@ thread_local! {
     static WORLD: RefCell<Option<World>> = const { RefCell::new(None) };
 }
 
-type Act = Box<dyn FnOnce()>;
-type Answer = Result<Bytes, CallError>;
+type Callback = Box<dyn FnOnce()>;
+type CallResult = Result<Bytes, CallError>;
 
 /// Conditions of the network and the disks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -69,7 +69,7 @@ struct Machine {
 struct Event {
     /// Machine and its start; `None` for events outside all machines.
     machine: Option<(usize, u64)>,
-    act: Act,
+    act: Callback,
 }
 
 /// Route of a message: machines, connection and request.
@@ -77,16 +77,16 @@ struct Event {
 struct MessageRoute {
     from: usize,
     to: usize,
-    lane: u8,
+    connection_kind: u8,
     /// Messages arrive in order or not at all, as on Raft connections.
     is_ordered: bool,
     call: u64,
 }
 
-struct Waiting {
+struct PendingCall {
     from: (usize, u64),
     to: usize,
-    sender: oneshot::Sender<Answer>,
+    sender: oneshot::Sender<CallResult>,
 }
 
 /// State of the simulation.
@@ -98,9 +98,9 @@ pub struct World {
     /// Random numbers for messages, disks and machines.
     pub random: StdRng,
     /// Current conditions of the network and the disks.
-    pub weather: FaultConditions,
+    pub conditions: FaultConditions,
     blocked: HashSet<(usize, usize)>,
-    waiting: HashMap<u64, Waiting>,
+    waiting: HashMap<u64, PendingCall>,
     running: HashMap<u64, AbortHandle>,
     last_arrival: HashMap<(usize, usize, u8), u64>,
     trace: std::hash::DefaultHasher,
@@ -125,7 +125,7 @@ pub fn create(seed: u64, machines: usize) {
         machines: Vec::new(),
         current: None,
         random: StdRng::seed_from_u64(seed),
-        weather: FaultConditions::default(),
+        conditions: FaultConditions::default(),
         blocked: HashSet::new(),
         waiting: HashMap::new(),
         running: HashMap::new(),
@@ -140,12 +140,12 @@ pub fn create(seed: u64, machines: usize) {
 }
 
 impl World {
-    fn push(&mut self, delay: Duration, machine: Option<usize>, act: Act) {
+    fn push(&mut self, delay: Duration, machine: Option<usize>, act: Callback) {
         let at = host::now() + u64::try_from(delay.as_nanos()).unwrap_or(u64::MAX / 2);
         self.push_at(at, machine, act);
     }
 
-    fn push_at(&mut self, at: u64, machine: Option<usize>, act: Act) {
+    fn push_at(&mut self, at: u64, machine: Option<usize>, act: Callback) {
         let machine = machine.map(|machine| (machine, self.machines[machine].life));
         self.next += 1;
         self.events.insert((at, self.next), Event { machine, act });
@@ -166,7 +166,7 @@ impl World {
     }
 
     /// Records a violated guarantee.
-    pub fn accuse(&mut self, what: String) {
+    pub fn record_violation(&mut self, what: String) {
         self.note(&what);
         self.violations.push(what);
     }
@@ -229,8 +229,8 @@ impl World {
     }
 
     fn latency(&mut self) -> u64 {
-        let usual = self.random.random_range(20_000..=20_000 + self.weather.latency_us * 1000);
-        if self.random.random_range(0..1000) < self.weather.late_permille {
+        let usual = self.random.random_range(20_000..=20_000 + self.conditions.latency_us * 1000);
+        if self.random.random_range(0..1000) < self.conditions.late_permille {
             return usual + self.random.random_range(1_000_000..400_000_000);
         }
         usual
@@ -238,7 +238,7 @@ impl World {
 
     /// Sends a message from one machine to another. `act` runs there, unless the message is lost; then the connection
     /// fails after a while.
-    fn send(&mut self, way: MessageRoute, act: Act) {
+    fn send(&mut self, way: MessageRoute, act: Callback) {
         self.messages += 1;
         if way.from != CLIENTS && disk::is_dead(way.from - 1) {
             return;
@@ -254,15 +254,15 @@ impl World {
             self.push_at(at, None, Box::new(move || with(|world| world.arrive_late(way, life, act))));
             return;
         }
-        if way.is_ordered || !self.weather.reorders {
-            let last = self.last_arrival.entry((way.from, way.to, way.lane)).or_default();
+        if way.is_ordered || !self.conditions.reorders {
+            let last = self.last_arrival.entry((way.from, way.to, way.connection_kind)).or_default();
             at = at.max(*last + 1);
             *last = at;
         }
         self.push_at(at, Some(way.to), act);
     }
 
-    fn arrive_late(&mut self, way: MessageRoute, life: u64, act: Act) {
+    fn arrive_late(&mut self, way: MessageRoute, life: u64, act: Callback) {
         if self.is_open(way.from, way.to) && self.machines[way.to].life == life {
             self.push_at(host::now(), Some(way.to), act);
         } else {
@@ -271,46 +271,52 @@ impl World {
     }
 
     fn lose(&mut self, call: u64, delay: Duration) {
-        self.answer(call, delay, Err(CallError::Lost("the connection broke".to_owned())));
+        self.respond(call, delay, Err(CallError::Lost("the connection broke".to_owned())));
     }
 
     /// Completes a request at its sender.
-    fn answer(&mut self, call: u64, delay: Duration, answer: Answer) {
+    fn respond(&mut self, call: u64, delay: Duration, response: CallResult) {
         let Some(waiting) = self.waiting.get(&call) else { return };
         let (from, life) = waiting.from;
         if self.machines[from].life == life {
-            self.push(delay, Some(from), Box::new(move || finish(call, answer)));
+            self.push(delay, Some(from), Box::new(move || finish(call, response)));
         }
     }
 
-    fn begin_call(&mut self, target: Target, method: u8, payload: Bytes, sender: oneshot::Sender<Answer>) -> u64 {
+    fn begin_call(&mut self, target: Target, method: u8, payload: Bytes, sender: oneshot::Sender<CallResult>) -> u64 {
         self.next += 1;
         let call = self.next;
         let from = self.current();
         let not_sent = |cause: &str| Err(CallError::NotSent(format!("cannot reach {}: {cause}", target.address)));
-        let place = self.machines.iter().position(|it| it.address == Some(target.address));
+        let position = self.machines.iter().position(|it| it.address == Some(target.address));
         let life = self.machines[from].life;
-        self.waiting.insert(call, Waiting { from: (from, life), to: place.unwrap_or(usize::MAX), sender });
-        let Some(to) = place.filter(|to| self.machines[*to].service.is_some()) else {
-            self.answer(call, Duration::from_micros(200), not_sent("connection refused"));
+        self.waiting.insert(call, PendingCall { from: (from, life), to: position.unwrap_or(usize::MAX), sender });
+        let Some(to) = position.filter(|to| self.machines[*to].service.is_some()) else {
+            self.respond(call, Duration::from_micros(200), not_sent("connection refused"));
             return call;
         };
         if target.server.is_some_and(|id| id != self.machines[to].id) {
-            self.answer(call, Duration::from_micros(200), not_sent("another server has this address now"));
+            self.respond(call, Duration::from_micros(200), not_sent("another server has this address now"));
             return call;
         }
         if !self.is_open(from, to) && self.random.random() {
-            self.answer(call, CONNECT_TIMEOUT, not_sent("connecting took too long"));
+            self.respond(call, CONNECT_TIMEOUT, not_sent("connecting took too long"));
             return call;
         }
-        if self.random.random_range(0..1000) < self.weather.broken_permille {
+        if self.random.random_range(0..1000) < self.conditions.broken_permille {
             let delay = Duration::from_nanos(self.latency());
             self.lose(call, delay);
             if self.random.random() {
                 return call;
             }
         }
-        let way = MessageRoute { from, to, lane: target.lane as u8, is_ordered: target.lane.is_of_raft(), call };
+        let way = MessageRoute {
+            from,
+            to,
+            connection_kind: target.connection_kind as u8,
+            is_ordered: target.connection_kind.is_of_raft(),
+            call,
+        };
         self.send(way, Box::new(move || serve(way, target, method, payload)));
         call
     }
@@ -329,30 +335,30 @@ impl World {
                     task.abort();
                 }
             };
-            self.send(MessageRoute { from, to, lane: u8::MAX, is_ordered: false, call }, Box::new(stop));
+            self.send(MessageRoute { from, to, connection_kind: u8::MAX, is_ordered: false, call }, Box::new(stop));
         }
     }
 }
 
-fn finish(call: u64, answer: Answer) {
+fn finish(call: u64, response: CallResult) {
     if let Some(waiting) = with(|world| world.waiting.remove(&call)) {
-        let _ = waiting.sender.send(answer);
+        let _ = waiting.sender.send(response);
     }
 }
 
 /// Starts a request at the receiving machine.
 fn serve(way: MessageRoute, target: Target, method: u8, payload: Bytes) {
     let Some(service) = with(|world| world.service(way.to)) else { return };
-    let mut answer = service.handle(target.lane, method, payload);
+    let mut response = service.handle(target.connection_kind, method, payload);
     if way.is_ordered {
         // The listener guarantees that ordered requests start in the order of their arrival.
         let mut context = Context::from_waker(Waker::noop());
-        if let Poll::Ready(bytes) = answer.as_mut().poll(&mut context) {
+        if let Poll::Ready(bytes) = response.as_mut().poll(&mut context) {
             return with(|world| world.reply(way, bytes));
         }
     }
     let task = tokio::spawn(async move {
-        let bytes = answer.await;
+        let bytes = response.await;
         with(|world| {
             world.running.remove(&way.call);
             world.reply(way, bytes);
@@ -381,16 +387,16 @@ pub fn transport(
     method: u8,
     payload: Bytes,
     limit: Duration,
-) -> Pin<Box<dyn Future<Output = Answer> + Send>> {
+) -> Pin<Box<dyn Future<Output = CallResult> + Send>> {
     Box::pin(call(target, method, payload, limit))
 }
 
 /// Sends a request to a server over the simulated network, as `ConnectionPool::call` does over the real one.
-pub async fn call(target: Target, method: u8, payload: Bytes, limit: Duration) -> Answer {
-    let (sender, answer) = oneshot::channel();
+pub async fn call(target: Target, method: u8, payload: Bytes, limit: Duration) -> CallResult {
+    let (sender, response) = oneshot::channel();
     let _take_back = TakeBack(with(|world| world.begin_call(target, method, payload, sender)));
-    match tokio::time::timeout(limit, answer).await {
-        Ok(Ok(answer)) => answer,
+    match tokio::time::timeout(limit, response).await {
+        Ok(Ok(response)) => response,
         Ok(Err(_)) => Err(CallError::Lost("the connection broke".to_owned())),
         Err(_) => Err(CallError::Lost(format!("no answer within {limit:?}"))),
     }
@@ -534,7 +540,7 @@ pub fn run_until(end: u64) {
 /// Returns the duration of the next disk operation; 0 if it is short.
 pub fn disk_delay() -> Duration {
     let time = with(|world| {
-        let most = world.weather.disk_us;
+        let most = world.conditions.disk_us;
         // Occasionally, a disk operation takes much longer.
         let long = if world.random.random_range(0..500) == 0 { 50 } else { 1 };
         world.random.random_range(0..=most * long)

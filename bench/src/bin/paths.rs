@@ -16,7 +16,7 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use serde_json::json;
 use server::Shared;
-use server::acl::{Guard, Settings};
+use server::acl::{AclSettings, Guard};
 use server::blocking::{Requester, read};
 use server::request::{Answer, Body, Form, Query, ReadOptions};
 use state::{Command, Store};
@@ -65,7 +65,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Result<Self> {
         let mut fixture =
-            Self { store: Store::new(), shared: Shared::new("dc1"), guard: Guard::new(Settings::off()), index: 0 };
+            Self { store: Store::new(), shared: Shared::new("dc1"), guard: Guard::new(AclSettings::off()), index: 0 };
         for number in 0..INSTANCES {
             fixture.apply(&register(number, "passing")?.encode());
         }
@@ -145,7 +145,7 @@ fn health_unchanged() -> Result<Box<dyn FnMut()>> {
 
 fn dns_answer() -> Result<Box<dyn FnMut()>> {
     let fixture = Fixture::new()?;
-    let (query, settings) = (health(), dns::Settings::default());
+    let (query, settings) = (health(), dns::DnsSettings::default());
     // Created only once, because the rows do not change.
     let (mut random, mut choices) = (SmallRng::seed_from_u64(1), None);
     let mut packet = vec![0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];

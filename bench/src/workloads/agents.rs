@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use load::Connection;
 
-use super::Settings;
+use super::WorkloadSettings;
 use super::catalog::in_parts;
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
@@ -16,7 +16,7 @@ const COUNT: usize = 10_000;
 /// Timeout for the synchronization. After it, only the synchronized services count.
 const TIME_MAX: Duration = Duration::from_secs(180);
 
-pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
+pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Metrics> {
     let address = cluster.only()?.http();
     let started = Instant::now();
     let registering = in_parts(address, COUNT, |number| {
@@ -28,13 +28,13 @@ pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
     let mut control = Connection::open(address).await?;
     let mut index = 0;
     let there = loop {
-        let answer = control.request("GET", &format!("/v1/catalog/services?index={index}&wait=5s"), b"").await?;
-        let services: serde_json::Map<String, serde_json::Value> = serde_json::from_slice(&answer.body)?;
+        let response = control.request("GET", &format!("/v1/catalog/services?index={index}&wait=5s"), b"").await?;
+        let services: serde_json::Map<String, serde_json::Value> = serde_json::from_slice(&response.body)?;
         let there = services.keys().filter(|name| name.starts_with("many-")).count();
         if there == COUNT || started.elapsed() > TIME_MAX {
             break there;
         }
-        index = answer.index;
+        index = response.index;
     };
     let rate = there as f64 / started.elapsed().as_secs_f64();
     Ok(vec![Metric::new("services through an agent into the catalog", Unit::PerSecond, rate)])

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use anyhow::{Result, bail};
 use load::{Connection, Http, HttpCall, closed_loop};
 
-use super::{Settings, measure};
+use super::{WorkloadSettings, measure};
 use crate::cluster::Cluster;
 use crate::metric::{self, Metrics};
 
@@ -35,9 +35,13 @@ pub(super) async fn in_parts(address: SocketAddr, count: usize, make: fn(usize) 
             let mut connection = Connection::open(address).await?;
             for number in (part..count).step_by(PARTS) {
                 let (path, body) = make(number);
-                let answer = connection.request("PUT", &path, &body).await?;
-                if answer.status != 200 {
-                    bail!("PUT {path} was answered with {}: {}", answer.status, String::from_utf8_lossy(&answer.body));
+                let response = connection.request("PUT", &path, &body).await?;
+                if response.status != 200 {
+                    bail!(
+                        "PUT {path} was answered with {}: {}",
+                        response.status,
+                        String::from_utf8_lossy(&response.body)
+                    );
                 }
             }
             Ok(())
@@ -61,7 +65,7 @@ pub(super) async fn fill(address: SocketAddr, instances: usize) -> Result<String
     Ok(format!("s{instances}"))
 }
 
-pub(super) async fn register(cluster: &mut Cluster, settings: Settings) -> Result<Metrics> {
+pub(super) async fn register(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
     let serial = Arc::new(AtomicUsize::new(0));
     let mut clients = Vec::new();
     for _ in 0..PARTS {
@@ -77,7 +81,7 @@ pub(super) async fn register(cluster: &mut Cluster, settings: Settings) -> Resul
 
 /// Deregisters instances created by [`register`]. If there are fewer of them, the remaining requests have no effect;
 /// this is the same for both programs.
-pub(super) async fn deregister(cluster: &mut Cluster, settings: Settings) -> Result<Metrics> {
+pub(super) async fn deregister(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
     let serial = Arc::new(AtomicUsize::new(0));
     let mut clients = Vec::new();
     for _ in 0..PARTS {
@@ -94,7 +98,7 @@ pub(super) async fn deregister(cluster: &mut Cluster, settings: Settings) -> Res
 
 pub(super) async fn health(
     cluster: &mut Cluster,
-    settings: Settings,
+    settings: WorkloadSettings,
     instances: usize,
     clients: usize,
 ) -> Result<Metrics> {

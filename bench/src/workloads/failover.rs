@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 use load::Connection;
 
-use super::Settings;
+use super::WorkloadSettings;
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
 
@@ -16,7 +16,7 @@ const RECOVER_MAX: Duration = Duration::from_secs(60);
 const TRY_MAX: Duration = Duration::from_millis(300);
 
 /// Stops the leader gracefully, as for an update, and restarts it afterwards.
-pub(super) async fn graceful(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
+pub(super) async fn graceful(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Metrics> {
     let leader = cluster.leader().await?;
     let survivor = cluster.servers[(leader + 1) % cluster.servers.len()].http();
     let writer = tokio::spawn(longest_gap(survivor, Duration::from_secs(8)));
@@ -32,7 +32,7 @@ pub(super) async fn graceful(cluster: &mut Cluster, _: Settings) -> Result<Metri
 }
 
 /// Kills the leader and measures the time until the next write is accepted.
-pub(super) async fn killed(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
+pub(super) async fn killed(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Metrics> {
     let leader = cluster.leader().await?;
     let survivors: Vec<_> = (1..cluster.servers.len())
         .map(|step| cluster.servers[(leader + step) % cluster.servers.len()].http())
@@ -56,8 +56,8 @@ async fn write(address: std::net::SocketAddr) -> Result<()> {
         let mut connection = Connection::open(address).await?;
         connection.request("PUT", "/v1/kv/bench/failover", b"x").await
     };
-    let answer = tokio::time::timeout(TRY_MAX, put).await??;
-    if answer.status == 200 { Ok(()) } else { bail!("status {}", answer.status) }
+    let response = tokio::time::timeout(TRY_MAX, put).await??;
+    if response.status == 200 { Ok(()) } else { bail!("status {}", response.status) }
 }
 
 /// Writes continuously for some time. Returns the longest time between two accepted writes.

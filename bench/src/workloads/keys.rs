@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use base64::Engine as _;
 use load::{Connection, Outcome};
 
-use super::Settings;
+use super::WorkloadSettings;
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
 use crate::program::Program;
@@ -15,7 +15,7 @@ use crate::program::Program;
 const KEYS: usize = 1_000_000;
 
 /// Number of folders, with the same number of keys in each.
-const FOLDERS: usize = 1_000;
+const DIRS: usize = 1_000;
 
 /// Maximum number of operations in a Consul transaction.
 const PER_TRANSACTION: usize = 64;
@@ -28,30 +28,30 @@ const VALUE_BYTES: usize = 64;
 const SETTLE: Duration = Duration::from_secs(3);
 
 /// Number of measured reads of a folder.
-const FOLDER_READS: usize = 50;
+const DIR_READS: usize = 50;
 
 fn key(number: usize) -> String {
-    format!("app/{:03}/settings/{number:07}", number % FOLDERS)
+    format!("app/{:03}/settings/{number:07}", number % DIRS)
 }
 
 /// Loads the keys and measures the server.
-pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
+pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Metrics> {
     let mut metrics = Vec::new();
     let mut note = |name: &str, unit: Unit, value: f64| {
         eprintln!("    {name}: {value:.1} {}", unit.text());
         metrics.push(Metric::new(format!("1,000,000 keys: {name}"), unit, value));
     };
     let program = cluster.only()?;
-    let began = Instant::now();
+    let started = Instant::now();
     load(program).await?;
-    note("load", Unit::Seconds, began.elapsed().as_secs_f64());
+    note("load", Unit::Seconds, started.elapsed().as_secs_f64());
     tokio::time::sleep(SETTLE).await;
     note("memory", Unit::Mb, program.memory_mb()?);
     let mut connection = Connection::open(program.http()).await?;
-    let folder = "/v1/kv/app/007/";
+    let dir = "/v1/kv/app/007/";
     for (name, path, times) in [
-        ("recurse of 1,000, p50", format!("{folder}?recurse"), FOLDER_READS),
-        ("keys of 1,000, p50", format!("{folder}?keys"), FOLDER_READS),
+        ("recurse of 1,000, p50", format!("{dir}?recurse"), DIR_READS),
+        ("keys of 1,000, p50", format!("{dir}?keys"), DIR_READS),
         ("folders of all (separator)", "/v1/kv/app/?keys&separator=/".to_owned(), 5),
         ("keys of all", "/v1/kv/?keys".to_owned(), 3),
         ("recurse of all", "/v1/kv/?recurse".to_owned(), 3),
@@ -59,12 +59,12 @@ pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
         note(name, Unit::Ms, timed(&mut connection, &path, times).await?);
     }
     note("memory after reads of all", Unit::Mb, program.memory_mb()?);
-    let began = Instant::now();
+    let started = Instant::now();
     let archive = connection.request("GET", "/v1/snapshot", b"").await?;
     if archive.status != 200 {
         bail!("the snapshot was answered with {}", archive.status);
     }
-    note("snapshot", Unit::Ms, began.elapsed().as_secs_f64() * 1000.0);
+    note("snapshot", Unit::Ms, started.elapsed().as_secs_f64() * 1000.0);
     note("snapshot, size", Unit::Mb, archive.body.len() as f64 / f64::from(1 << 20));
     note("peak memory", Unit::Mb, program.peak_memory_mb()?);
     let path = format!("/v1/kv/{}", key(KEYS - 1));
@@ -84,12 +84,12 @@ async fn timed(connection: &mut Connection, path: &str, times: usize) -> Result<
         if written.status != 200 {
             bail!("a write was answered with {}", written.status);
         }
-        let began = Instant::now();
-        let answer = connection.request("GET", path, b"").await?;
-        if answer.status != 200 || answer.body.len() < 1000 {
-            bail!("{path} was answered with {} and {} bytes", answer.status, answer.body.len());
+        let started = Instant::now();
+        let response = connection.request("GET", path, b"").await?;
+        if response.status != 200 || response.body.len() < 1000 {
+            bail!("{path} was answered with {} and {} bytes", response.status, response.body.len());
         }
-        taken.record(began.elapsed())?;
+        taken.record(started.elapsed())?;
     }
     Ok(taken.percentile_ms(50.0))
 }
@@ -105,9 +105,9 @@ async fn load(program: &Program) -> Result<()> {
                 let operations: Vec<_> = (first..KEYS.min(first + PER_TRANSACTION))
                     .map(|number| serde_json::json!({"KV": {"Verb": "set", "Key": key(number), "Value": value}}))
                     .collect();
-                let answer = connection.request("PUT", "/v1/txn", &serde_json::to_vec(&operations)?).await?;
-                if answer.status != 200 {
-                    bail!("a transaction was answered with {}", answer.status);
+                let response = connection.request("PUT", "/v1/txn", &serde_json::to_vec(&operations)?).await?;
+                if response.status != 200 {
+                    bail!("a transaction was answered with {}", response.status);
                 }
             }
             Ok(())

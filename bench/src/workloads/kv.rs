@@ -8,7 +8,7 @@ use base64::Engine as _;
 use load::{Client, Http, HttpCall, Outcome, closed_loop};
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
-use super::{Settings, measure};
+use super::{WorkloadSettings, measure};
 use crate::cluster::Cluster;
 use crate::metric::{self, Metrics};
 
@@ -53,7 +53,12 @@ fn path(random: &mut SmallRng) -> String {
     format!("/v1/kv/bench/{}", random.random_range(0..KEYS))
 }
 
-pub(super) async fn put(cluster: &mut Cluster, settings: Settings, clients: usize, size: usize) -> Result<Metrics> {
+pub(super) async fn put(
+    cluster: &mut Cluster,
+    settings: WorkloadSettings,
+    clients: usize,
+    size: usize,
+) -> Result<Metrics> {
     let outcome = run(cluster.only()?.http(), clients, settings.time, put_call, size).await?;
     let of = if size == 256 { String::new() } else { format!(" of {size} bytes") };
     Ok(metric::of(&format!("put{of}, {}", count(clients)), &outcome))
@@ -63,13 +68,13 @@ fn count(clients: usize) -> String {
     if clients == 1 { "1 client".to_owned() } else { format!("{clients} clients") }
 }
 
-pub(super) async fn put_three(cluster: &mut Cluster, settings: Settings, clients: usize) -> Result<Metrics> {
+pub(super) async fn put_three(cluster: &mut Cluster, settings: WorkloadSettings, clients: usize) -> Result<Metrics> {
     let leader = cluster.leader().await?;
     let outcome = run(cluster.servers[leader].http(), clients, settings.time, put_call, 256).await?;
     Ok(metric::of(&format!("put to three servers, {}", count(clients)), &outcome))
 }
 
-pub(super) async fn get(cluster: &mut Cluster, settings: Settings, mode: &'static str) -> Result<Metrics> {
+pub(super) async fn get(cluster: &mut Cluster, settings: WorkloadSettings, mode: &'static str) -> Result<Metrics> {
     let make = match mode {
         "stale" => |random: &mut SmallRng, _| read(random, "?stale"),
         "consistent" => |random: &mut SmallRng, _| read(random, "?consistent"),
@@ -86,7 +91,7 @@ fn read(random: &mut SmallRng, query: &str) -> HttpCall {
 }
 
 /// Runs nine reads for each write.
-pub(super) async fn mixed(cluster: &mut Cluster, settings: Settings) -> Result<Metrics> {
+pub(super) async fn mixed(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
     let make = |random: &mut SmallRng, size: usize| {
         if random.random_ratio(1, 10) { put_call(random, size) } else { read(random, "") }
     };
@@ -94,7 +99,7 @@ pub(super) async fn mixed(cluster: &mut Cluster, settings: Settings) -> Result<M
     Ok(metric::of(&format!("90 % get, 10 % put, {}", count(CLIENTS)), &outcome))
 }
 
-pub(super) async fn transactions(cluster: &mut Cluster, settings: Settings) -> Result<Metrics> {
+pub(super) async fn transactions(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
     let make = |random: &mut SmallRng, size: usize| {
         let value = base64::engine::general_purpose::STANDARD.encode(vec![b'v'; size]);
         let operation = |_| serde_json::json!({"KV": {"Verb": "set", "Key": format!("t/{}", random.random_range(0..KEYS)), "Value": value}});
@@ -106,21 +111,21 @@ pub(super) async fn transactions(cluster: &mut Cluster, settings: Settings) -> R
     Ok(metric::of(&format!("transactions of {OPERATIONS} keys, 16 clients"), &outcome))
 }
 
-pub(super) async fn through_follower(cluster: &mut Cluster, settings: Settings) -> Result<Metrics> {
+pub(super) async fn through_follower(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
     let leader = cluster.leader().await?;
     let follower = (0..cluster.servers.len()).find(|one| *one != leader).context("no follower")?;
     through(cluster.servers[follower].http(), "a follower", settings).await
 }
 
-pub(super) async fn through_client(cluster: &mut Cluster, settings: Settings) -> Result<Metrics> {
+pub(super) async fn through_client(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
     let client = cluster.client().await?;
     through(client.http(), "a client agent", settings).await
 }
 
-async fn through(address: SocketAddr, whom: &str, settings: Settings) -> Result<Metrics> {
+async fn through(address: SocketAddr, other: &str, settings: WorkloadSettings) -> Result<Metrics> {
     let puts = run(address, CLIENTS, settings.time, put_call, 256).await?;
     let gets = run(address, CLIENTS, settings.time, |random, _| read(random, ""), 0).await?;
-    let mut metrics = metric::of(&format!("put through {whom}, {}", count(CLIENTS)), &puts);
-    metrics.extend(metric::of(&format!("get through {whom}, {}", count(CLIENTS)), &gets));
+    let mut metrics = metric::of(&format!("put through {other}, {}", count(CLIENTS)), &puts);
+    metrics.extend(metric::of(&format!("get through {other}, {}", count(CLIENTS)), &gets));
     Ok(metrics)
 }

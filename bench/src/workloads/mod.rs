@@ -2,12 +2,12 @@
 
 mod agents;
 mod catalog;
-mod crowd;
+mod dns_queries;
 mod failover;
 mod keys;
 mod kv;
-mod names;
-pub mod others;
+mod many_watchers;
+pub mod other_programs;
 mod proxies;
 mod proxy;
 mod snapshot;
@@ -27,15 +27,20 @@ use crate::program::Program;
 
 /// Settings of all workloads.
 #[derive(Clone, Copy, Debug)]
-pub struct Settings {
+pub struct WorkloadSettings {
     /// Duration of each run.
     pub time: Duration,
 }
 
-type Run = for<'a> fn(&'a mut Cluster, Settings) -> Pin<Box<dyn Future<Output = Result<Metrics>> + Send + 'a>>;
+type Run = for<'a> fn(&'a mut Cluster, WorkloadSettings) -> Pin<Box<dyn Future<Output = Result<Metrics>> + Send + 'a>>;
 
 /// Runs clients against a server. Returns their metrics and the server's cost per request.
-async fn measure<C: Client>(server: &Program, name: &str, clients: Vec<C>, settings: Settings) -> Result<Metrics> {
+async fn measure<C: Client>(
+    server: &Program,
+    name: &str,
+    clients: Vec<C>,
+    settings: WorkloadSettings,
+) -> Result<Metrics> {
     let before = server.cpu_seconds()?;
     let outcome = closed_loop(clients, settings.time).await?;
     Ok(metric::with_cost(name, &outcome, server.cpu_seconds()? - before))
@@ -93,11 +98,11 @@ pub const GROUPS: &[Group] = &[
             work!("deregister", catalog::deregister),
             work!("health 1", |c, s| catalog::health(c, s, 1, 64)),
             work!("health 50", |c, s| catalog::health(c, s, 50, 64)),
-            work!("dns 1", |c, s| names::ask(c, s, 1)),
-            work!("dns 50", |c, s| names::ask(c, s, 50)),
+            work!("dns 1", |c, s| dns_queries::send_queries(c, s, 1)),
+            work!("dns 50", |c, s| dns_queries::send_queries(c, s, 50)),
             work!("wake 1000 of 50", |c, s| watches::wake(c, s, 50, 1000)),
             work!("health 2000", |c, s| catalog::health(c, s, 2000, 16)),
-            work!("dns 2000", |c, s| names::ask(c, s, 2000)),
+            work!("dns 2000", |c, s| dns_queries::send_queries(c, s, 2000)),
             work!("wake 100 of 2000", |c, s| watches::wake(c, s, 2000, 100)),
             work!("snapshot", snapshot::save_and_restore),
         ],
@@ -115,7 +120,12 @@ pub const GROUPS: &[Group] = &[
             work!("three: leader killed", failover::killed),
         ],
     },
-    Group { name: "a crowd of watchers", servers: 1, on_request: false, workloads: &[work!("crowd", crowd::run)] },
+    Group {
+        name: "a crowd of watchers",
+        servers: 1,
+        on_request: false,
+        workloads: &[work!("crowd", many_watchers::run)],
+    },
     Group {
         name: "services through an agent",
         servers: 1,

@@ -14,7 +14,7 @@ use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 use xds::Kind;
 
-use super::Settings;
+use super::WorkloadSettings;
 use super::catalog::in_parts;
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
@@ -31,7 +31,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(180);
 /// Interval at which a follower is asked for its last heartbeat.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 
-pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
+pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Metrics> {
     let leader = cluster.leader().await?;
     let (server, follower) = (&cluster.servers[leader], &cluster.servers[(leader + 1) % cluster.servers.len()]);
     let (address, agent) = (server.http(), server.grpc());
@@ -51,14 +51,14 @@ pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
     let term = raft_statistic(&mut control, "term").await?;
     let before = server.memory_mb()?;
     let started = Instant::now();
-    let (ready, places) = (Arc::new(Barrier::new(PROXIES + 1)), Arc::new(tokio::sync::Semaphore::new(CONNECTING_MAX)));
+    let (ready, permits) = (Arc::new(Barrier::new(PROXIES + 1)), Arc::new(tokio::sync::Semaphore::new(CONNECTING_MAX)));
     let mut proxies = JoinSet::new();
     for number in 0..PROXIES {
-        let (ready, places) = (Arc::clone(&ready), Arc::clone(&places));
+        let (ready, permits) = (Arc::clone(&ready), Arc::clone(&permits));
         proxies.spawn(async move {
-            let place = places.acquire_owned().await?;
+            let permit = permits.acquire_owned().await?;
             let mut stream = configured(ProxyStream::open(agent, &id(number), "").await?).await?;
-            drop(place);
+            drop(permit);
             ready.wait().await;
             while stream.next().await?.type_url != Kind::Filter.type_url() {}
             anyhow::Ok((Instant::now(), stream))
@@ -70,8 +70,8 @@ pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
     let heartbeats = HeartbeatMonitor::start(follower.http());
     let changed = Instant::now();
     let path = "/v1/connect/intentions/exact?source=*&destination=*";
-    let answer = control.request("PUT", path, br#"{"Action": "deny"}"#).await?;
-    ensure!(answer.status == 200, "the intention was refused: {}", String::from_utf8_lossy(&answer.body));
+    let response = control.request("PUT", path, br#"{"Action": "deny"}"#).await?;
+    ensure!(response.status == 200, "the intention was refused: {}", String::from_utf8_lossy(&response.body));
     let (mut last, mut streams) = (changed, Vec::new());
     while let Some(proxy) = proxies.join_next().await {
         let (received, stream) = proxy??;

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use load::{Connection, Http, HttpCall, closed_loop, open_loop};
 use serde_json::json;
 
-use super::Settings;
+use super::WorkloadSettings;
 use crate::cluster::Cluster;
 use crate::metric::{self, Metric, Metrics, Unit};
 use crate::program::Program;
@@ -22,11 +22,11 @@ const HALF: f64 = 0.5;
 struct Pair {
     name: &'static str,
     /// Local address of the upstream.
-    entrance: SocketAddr,
+    upstream_address: SocketAddr,
     proxies: [Program; 2],
 }
 
-pub(super) async fn run(cluster: &mut Cluster, settings: Settings) -> Result<Metrics> {
+pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
     let (address, agent) = (cluster.only()?.http(), cluster.only()?.ip);
     let mut control = Connection::open(address).await?;
     let this_agent = control.request("GET", "/v1/agent/self", b"").await?;
@@ -61,17 +61,17 @@ async fn start(
     number: u16,
     envoy: Option<&str>,
 ) -> Result<Pair> {
-    let entrance = SocketAddr::new(agent, 9000 + number);
+    let upstream_address = SocketAddr::new(agent, 9000 + number);
     let (api, web) = (format!("api-{number}"), format!("web-{number}"));
-    let upstream = json!({"DestinationName": api, "LocalBindAddress": agent, "LocalBindPort": entrance.port()});
+    let upstream = json!({"DestinationName": api, "LocalBindAddress": agent, "LocalBindPort": upstream_address.port()});
     let mut proxies = Vec::new();
     for (service, port, upstreams) in [(&api, 21_000, json!([])), (&web, 22_000, json!([upstream]))] {
         let proxy = json!({"LocalServiceAddress": agent, "Config": {"bind_address": agent}, "Upstreams": upstreams});
         let check = json!({"Name": "listener", "TCP": format!("{agent}:{}", port + number), "Interval": "1s"});
         let sidecar = json!({"Port": port + number, "Proxy": proxy, "Checks": [check]});
         let body = json!({"Name": service, "Address": agent, "Port": 8500, "Connect": {"SidecarService": sidecar}});
-        let answer = control.request("PUT", "/v1/agent/service/register", body.to_string().as_bytes()).await?;
-        ensure!(answer.status == 200, "the service was refused: {}", String::from_utf8_lossy(&answer.body));
+        let response = control.request("PUT", "/v1/agent/service/register", body.to_string().as_bytes()).await?;
+        ensure!(response.status == 200, "the service was refused: {}", String::from_utf8_lossy(&response.body));
         let mut arguments = vec!["connect".to_owned(), if envoy.is_some() { "envoy" } else { "proxy" }.to_owned()];
         arguments.extend([format!("-http-addr={agent}:8500"), format!("-sidecar-for={service}")]);
         if let Some(envoy) = envoy {
@@ -82,7 +82,7 @@ async fn start(
         proxies.push(cluster.run(arguments, agent)?);
     }
     let Ok(proxies) = <[Program; 2]>::try_from(proxies) else { unreachable!("two services have two proxies") };
-    let pair = Pair { name, entrance, proxies };
+    let pair = Pair { name, upstream_address, proxies };
     let deadline = Instant::now() + START_MAX;
     while let Err(error) = pair.try_request().await {
         ensure!(Instant::now() < deadline, "{name}: {error:#}");
@@ -97,14 +97,14 @@ fn call() -> HttpCall {
 
 impl Pair {
     async fn try_request(&self) -> Result<()> {
-        Connection::open(self.entrance).await?.request("GET", "/v1/agent/version", b"").await?;
+        Connection::open(self.upstream_address).await?.request("GET", "/v1/agent/version", b"").await?;
         Ok(())
     }
 
     async fn clients(&self) -> Result<Vec<Http<fn() -> HttpCall>>> {
         let mut clients = Vec::new();
         for _ in 0..CLIENTS {
-            clients.push(Http::open(self.entrance, call as fn() -> HttpCall).await?);
+            clients.push(Http::open(self.upstream_address, call as fn() -> HttpCall).await?);
         }
         Ok(clients)
     }

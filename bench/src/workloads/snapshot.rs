@@ -5,11 +5,11 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use load::Connection;
 
-use super::Settings;
+use super::WorkloadSettings;
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
 
-pub(super) async fn save_and_restore(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
+pub(super) async fn save_and_restore(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Metrics> {
     let disk = cluster.disk_mb()?;
     let server = cluster.only()?;
     let memory = server.memory_mb()?;
@@ -19,8 +19,8 @@ pub(super) async fn save_and_restore(cluster: &mut Cluster, _: Settings) -> Resu
     ensure!(archive.status == 200, "the snapshot was answered with {}", archive.status);
     let saved = started.elapsed();
     let started = Instant::now();
-    let answer = connection.request("PUT", "/v1/snapshot", &archive.body).await?;
-    ensure!(answer.status == 200, "the restore was answered with {}", answer.status);
+    let response = connection.request("PUT", "/v1/snapshot", &archive.body).await?;
+    ensure!(response.status == 200, "the restore was answered with {}", response.status);
     let restored = started.elapsed();
     Ok(vec![
         Metric::new("memory after load", Unit::Mb, memory),

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use load::Connection;
 use serde_json::json;
 
-use super::{Settings, watches};
+use super::{WorkloadSettings, watches};
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
 
@@ -19,7 +19,7 @@ const SUBSCRIBERS: usize = 10_000;
 const OPERATIONS_MAX: usize = 64;
 const CLIENTS: usize = 16;
 
-pub(super) async fn run(cluster: &mut Cluster, settings: Settings) -> Result<Metrics> {
+pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Metrics> {
     let server = cluster.only()?;
     let (address, empty) = (server.http(), server.memory_mb()?);
     let started = Instant::now();
@@ -29,9 +29,9 @@ pub(super) async fn run(cluster: &mut Cluster, settings: Settings) -> Result<Met
             let mut connection = Connection::open(address).await?;
             for node in (part..NODES).step_by(CLIENTS) {
                 let body = serde_json::to_vec(&operations(node))?;
-                let answer = connection.request("PUT", "/v1/txn", &body).await?;
-                let text = String::from_utf8_lossy(&answer.body);
-                ensure!(answer.status == 200, "a transaction was answered with {}: {text}", answer.status);
+                let response = connection.request("PUT", "/v1/txn", &body).await?;
+                let text = String::from_utf8_lossy(&response.body);
+                ensure!(response.status == 200, "a transaction was answered with {}: {text}", response.status);
             }
             anyhow::Ok(())
         });

@@ -8,7 +8,7 @@ use load::{Connection, Outcome};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
-use super::Settings;
+use super::WorkloadSettings;
 use super::catalog::{fill, registration};
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
@@ -18,7 +18,12 @@ const SETTLE: Duration = Duration::from_millis(1500);
 
 /// Starts blocking queries for one service, changes it once, and measures the time until each watcher has the new
 /// response.
-pub(super) async fn wake(cluster: &mut Cluster, _: Settings, instances: usize, watchers: usize) -> Result<Metrics> {
+pub(super) async fn wake(
+    cluster: &mut Cluster,
+    _: WorkloadSettings,
+    instances: usize,
+    watchers: usize,
+) -> Result<Metrics> {
     let address = cluster.only()?.http();
     let service = fill(address, instances).await?;
     let mut control = Connection::open(address).await?;
@@ -31,9 +36,9 @@ pub(super) async fn wake(cluster: &mut Cluster, _: Settings, instances: usize, w
         tasks.spawn(async move {
             let mut connection = Connection::open(address).await?;
             ready.wait().await;
-            let answer = connection.request("GET", &path, b"").await?;
-            if answer.status != 200 || answer.index <= index || answer.body.is_empty() {
-                bail!("woken with status {} and index {} (was {index})", answer.status, answer.index);
+            let response = connection.request("GET", &path, b"").await?;
+            if response.status != 200 || response.index <= index || response.body.is_empty() {
+                bail!("woken with status {} and index {} (was {index})", response.status, response.index);
             }
             Ok(Instant::now())
         });

@@ -29,12 +29,12 @@ pub enum RulesError {
     #[error("Failed to parse ACL rules: {0}")]
     Shape(String),
     /// Invalid access level.
-    #[error("Invalid {kind} policy: {shown}")]
+    #[error("Invalid {kind} policy: {rendered}")]
     Access {
         /// Type of the rule, such as `key_prefix`.
         kind: String,
         /// Rule in Consul's error format.
-        shown: String,
+        rendered: String,
     },
 }
 
@@ -181,7 +181,7 @@ fn scalar(key: &str, value: &Value) -> Result<Option<Access>, RulesError> {
         return Ok(None);
     }
     match Access::parse(&text) {
-        Some(Access::List) | None => Err(RulesError::Access { kind: key.to_owned(), shown: format!("{text:?}") }),
+        Some(Access::List) | None => Err(RulesError::Access { kind: key.to_owned(), rendered: format!("{text:?}") }),
         access => Ok(access),
     }
 }
@@ -197,15 +197,15 @@ fn named_rule(
     let policy = word(body, "policy")?;
     let intentions = if is_service { word(body, "intentions")? } else { String::new() };
     let refuse = |kind: String| {
-        let mut shown = format!("&acl.{}{{{}:{name:?}, Policy:{policy:?}", block.type_name, block.name_field);
+        let mut rendered = format!("&acl.{}{{{}:{name:?}, Policy:{policy:?}", block.type_name, block.name_field);
         if is_service {
-            shown.push_str(&format!(", Intentions:{intentions:?}"));
+            rendered.push_str(&format!(", Intentions:{intentions:?}"));
         }
         if block.is_enterprise {
-            shown.push_str(", EnterpriseRule:acl.EnterpriseRule{}");
+            rendered.push_str(", EnterpriseRule:acl.EnterpriseRule{}");
         }
-        shown.push('}');
-        RulesError::Access { kind, shown }
+        rendered.push('}');
+        RulesError::Access { kind, rendered }
     };
     let access = match Access::parse(&policy) {
         Some(Access::List) if block.resource != Resource::Key => return Err(refuse(key.to_owned())),

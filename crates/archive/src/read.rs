@@ -167,7 +167,7 @@ fn check_end<R: BufRead>(mut tar: GzDecoder<R>) -> Result<(), ArchiveError> {
 }
 
 fn check_sums(sums: &[u8], found: &BTreeMap<String, String>) -> Result<(), ArchiveError> {
-    let failed = |why: String| content(format!("failed checking integrity of snapshot: {why}"));
+    let failed = |reason: String| content(format!("failed checking integrity of snapshot: {reason}"));
     let text = std::str::from_utf8(sums).map_err(|_| failed(format!("{SUMS} is not valid UTF-8")))?;
     let mut listed = BTreeMap::new();
     for line in text.lines() {

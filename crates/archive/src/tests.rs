@@ -110,8 +110,8 @@ fn a_changed_byte_is_detected() {
     let mut changed = tar;
     changed[state_at] ^= 1;
     let text = refusal(&gzip(&changed));
-    let why = "failed checking integrity of snapshot: hash check failed for \"state.bin\"";
-    assert_eq!(text, format!("failed to read snapshot file: {why}"));
+    let reason = "failed checking integrity of snapshot: hash check failed for \"state.bin\"";
+    assert_eq!(text, format!("failed to read snapshot file: {reason}"));
 }
 
 #[test]

@@ -8,8 +8,8 @@ use ::acl::Default as Policy;
 use bounded_cache::BoundedCache;
 use config::DownPolicy;
 use model::{NodeName, Token};
-use server::acl::query::Rights;
-use server::acl::{AclAnswer, AclQuery, Caller, denied, not_found};
+use server::acl::query::CallerPermissions;
+use server::acl::{AclQuery, AclResponse, Caller, denied, not_found};
 use server::request::{
     Action, Answer, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response,
 };
@@ -25,7 +25,7 @@ const RECHECK_AGE: Duration = Duration::from_millis(200);
 
 /// Settings of the ACL resolution.
 #[derive(Clone, Copy, Debug)]
-pub struct Settings {
+pub struct ResolverSettings {
     /// True if ACLs are enabled.
     pub enabled: bool,
     /// Policy for requests that no rule matches.
@@ -36,7 +36,7 @@ pub struct Settings {
     pub ttl: Duration,
 }
 
-impl From<&config::Acl> for Settings {
+impl From<&config::Acl> for ResolverSettings {
     fn from(acl: &config::Acl) -> Self {
         Self {
             enabled: acl.enabled,
@@ -48,9 +48,9 @@ impl From<&config::Acl> for Settings {
 }
 
 #[derive(Clone)]
-struct CachedRights {
+struct CachedPermissions {
     fetched_at: Instant,
-    rights: Result<Rights, RequestError>,
+    permissions: Result<CallerPermissions, RequestError>,
 }
 
 /// ACL resolver of an agent. Clones share the same state.
@@ -58,17 +58,17 @@ struct CachedRights {
 pub struct AclResolver(Arc<Inner>);
 
 struct Inner {
-    settings: Settings,
+    settings: ResolverSettings,
     node: NodeName,
     tokens: Arc<Tokens>,
     backend: Backend,
-    cache: BoundedCache<Token, CachedRights>,
+    cache: BoundedCache<Token, CachedPermissions>,
 }
 
 impl AclResolver {
     /// Creates a resolver for the agent on the given node.
     #[must_use]
-    pub fn new(settings: Settings, node: NodeName, tokens: Arc<Tokens>, backend: Backend) -> Self {
+    pub fn new(settings: ResolverSettings, node: NodeName, tokens: Arc<Tokens>, backend: Backend) -> Self {
         Self(Arc::new(Inner { settings, node, tokens, backend, cache: BoundedCache::new(TOKENS_MAX) }))
     }
 
@@ -76,13 +76,13 @@ impl AclResolver {
     #[must_use]
     pub fn off(backend: Backend) -> Self {
         let (default, down_policy) = (Policy::Allow, DownPolicy::Allow);
-        let settings = Settings { enabled: false, default, down_policy, ttl: Duration::ZERO };
+        let settings = ResolverSettings { enabled: false, default, down_policy, ttl: Duration::ZERO };
         Self::new(settings, NodeName::default(), Arc::default(), backend)
     }
 
     /// Returns the settings of the ACL resolution.
     #[must_use]
-    pub fn settings(&self) -> &Settings {
+    pub fn settings(&self) -> &ResolverSettings {
         &self.0.settings
     }
 
@@ -121,21 +121,24 @@ impl AclResolver {
             return Ok(Caller::everything());
         }
         if inner.tokens.is_recovery(token) {
-            return self.decide(&Rights { rules: vec![::acl::agent_recovery_rules(&inner.node)], ..Rights::default() });
+            return self.decide(&CallerPermissions {
+                rules: vec![::acl::agent_recovery_rules(&inner.node)],
+                ..CallerPermissions::default()
+            });
         }
         if let Some(caller) = inner.backend.caller(token) {
             return Ok(caller);
         }
         let cached = inner.cache.get(token);
         match cached {
-            Some(cached) if cached.fetched_at.elapsed() < inner.settings.ttl => self.decide(&cached.rights?),
+            Some(cached) if cached.fetched_at.elapsed() < inner.settings.ttl => self.decide(&cached.permissions?),
             Some(cached) if inner.settings.down_policy == DownPolicy::AsyncCache => {
                 let (this, token) = (self.clone(), token.clone());
                 tokio::spawn(async move { this.fetch(&token).await });
-                self.decide(&cached.rights?)
+                self.decide(&cached.permissions?)
             }
             cached => match self.fetch(token).await {
-                Ok(rights) => self.decide(&rights),
+                Ok(permissions) => self.decide(&permissions),
                 Err(error) if error.kind == ErrorKind::Denied => Err(error),
                 Err(error) => self.apply_down_policy(cached, &error),
             },
@@ -154,36 +157,42 @@ impl AclResolver {
         self.caller(token).await
     }
 
-    fn decide(&self, rights: &Rights) -> Result<Caller, RequestError> {
-        if rights.everything {
+    fn decide(&self, permissions: &CallerPermissions) -> Result<Caller, RequestError> {
+        if permissions.everything {
             return Ok(Caller::everything());
         }
-        if rights.expires.is_some_and(|time| time <= now()) {
+        if permissions.expires.is_some_and(|time| time <= now()) {
             return Err(not_found());
         }
         let unreadable = |error: ::acl::RulesError| RequestError::new(ErrorKind::Failed, error.to_string());
-        Caller::with_rules(&rights.rules, &rights.accessor, self.0.settings.default).map_err(unreadable)
+        Caller::with_rules(&permissions.rules, &permissions.accessor, self.0.settings.default).map_err(unreadable)
     }
 
     /// Resolves a token by the down policy because no server is reachable.
-    fn apply_down_policy(&self, cached: Option<CachedRights>, error: &RequestError) -> Result<Caller, RequestError> {
+    fn apply_down_policy(
+        &self,
+        cached: Option<CachedPermissions>,
+        error: &RequestError,
+    ) -> Result<Caller, RequestError> {
         tracing::warn!(
             target: "agent::acl", %error, policy = ?self.0.settings.down_policy,
             "failed to resolve a token because no server is reachable; applying the down policy"
         );
         match (self.0.settings.down_policy, cached) {
             (DownPolicy::Allow, _) => Ok(Caller::everything()),
-            (DownPolicy::ExtendCache | DownPolicy::AsyncCache, Some(cached)) => self.decide(&cached.rights?),
+            (DownPolicy::ExtendCache | DownPolicy::AsyncCache, Some(cached)) => self.decide(&cached.permissions?),
             (DownPolicy::Deny, _) | (DownPolicy::ExtendCache | DownPolicy::AsyncCache, None) => Err(denied()),
         }
     }
 
-    async fn fetch(&self, token: &Token) -> Result<Rights, RequestError> {
+    async fn fetch(&self, token: &Token) -> Result<CallerPermissions, RequestError> {
         let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
-        let action = Action::Read(options, Query::Acl(AclQuery::Rights));
+        let action = Action::Read(options, Query::Acl(AclQuery::CallerPermissions));
         let request = Request { datacenter: String::new(), token: token.clone(), action };
-        let rights = match self.0.backend.call(request).await {
-            Ok(Response::Read(_, Body::Rows(Answer::Acl(AclAnswer::Rights(rights))))) => Ok(rights),
+        let permissions = match self.0.backend.call(request).await {
+            Ok(Response::Read(_, Body::Rows(Answer::Acl(AclResponse::CallerPermissions(permissions))))) => {
+                Ok(permissions)
+            }
             Ok(_) => {
                 return Err(RequestError::new(
                     ErrorKind::Failed,
@@ -193,7 +202,9 @@ impl AclResolver {
             Err(error) if error.kind == ErrorKind::Denied => Err(not_found()),
             Err(error) => return Err(error),
         };
-        self.0.cache.insert(token.clone(), CachedRights { fetched_at: Instant::now(), rights: rights.clone() });
-        rights
+        self.0
+            .cache
+            .insert(token.clone(), CachedPermissions { fetched_at: Instant::now(), permissions: permissions.clone() });
+        permissions
     }
 }

@@ -78,8 +78,8 @@ pub async fn roots(backend: &Backend, token: &Token, min_index: u64) -> Result<K
         wait_ms: WAIT.as_millis() as u64,
         ..ReadOptions::default()
     };
-    let answer = ask(backend, token, Action::Read(options, Query::Mesh(MeshQuery::CaRoots))).await?;
-    let Response::Read(meta, Body::Rows(Answer::Document(Some(document)))) = answer else {
+    let response = send_request(backend, token, Action::Read(options, Query::Mesh(MeshQuery::CaRoots))).await?;
+    let Response::Read(meta, Body::Rows(Answer::Document(Some(document)))) = response else {
         return Err(failed("unexpected response from the server to a request for the CA roots"));
     };
     let known = read_roots(&document, meta.index);
@@ -106,13 +106,15 @@ pub async fn sign(
     (names, addresses): (&[String], &[IpAddr]),
 ) -> Result<Signed, RequestError> {
     let (key, request) = new_request(identity, names, addresses)?;
-    let Response::Json(json) = ask(backend, token, Action::Cluster(Cluster::SignCertificate { request })).await? else {
+    let Response::Json(json) =
+        send_request(backend, token, Action::Cluster(Cluster::SignCertificate { request })).await?
+    else {
         return Err(failed("unexpected response from the server to a certificate request"));
     };
     Signed::new(serde_json::from_slice(&json).map_err(|error| unreadable(&error))?, key)
 }
 
-async fn ask(backend: &Backend, token: &Token, action: Action) -> Result<Response, RequestError> {
+async fn send_request(backend: &Backend, token: &Token, action: Action) -> Result<Response, RequestError> {
     backend.call(Request { datacenter: String::new(), token: token.clone(), action }).await
 }
 

@@ -116,27 +116,27 @@ struct Entry {
 }
 
 /// Cached query results of an agent.
-pub struct AnswerCache {
+pub struct ResponseCache {
     entries: Mutex<HashMap<Key, Entry>>,
     bytes: Arc<AtomicUsize>,
     /// Last second, since the cache was created, in which no entry could be evicted. Eviction is not retried within the
     /// same second.
-    crowded: AtomicU64,
-    began: Instant,
+    burst: AtomicU64,
+    started: Instant,
 }
 
-impl Default for AnswerCache {
+impl Default for ResponseCache {
     fn default() -> Self {
         Self {
             entries: Mutex::default(),
             bytes: Arc::default(),
-            crowded: AtomicU64::new(u64::MAX),
-            began: Instant::now(),
+            burst: AtomicU64::new(u64::MAX),
+            started: Instant::now(),
         }
     }
 }
 
-impl AnswerCache {
+impl ResponseCache {
     /// Returns the result of a query and whether it was already cached. With `min_index`, waits until the index of the
     /// result is greater, but no longer than `deadline`. Returns `None` if the cache is full.
     ///
@@ -185,13 +185,13 @@ impl AnswerCache {
 
     /// Returns a receiver for the result of a query, and starts the background query if necessary.
     fn follow(&self, backend: &Backend, key: &Key) -> Option<watch::Receiver<LatestResult>> {
-        let now = self.began.elapsed().as_secs();
+        let now = self.started.elapsed().as_secs();
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(entry) = entries.get(key).filter(|entry| !entry.task.is_finished()) {
             entry.used.store(now, Ordering::Relaxed);
             return Some(entry.seen.clone());
         }
-        if self.crowded.load(Ordering::Relaxed) == now {
+        if self.burst.load(Ordering::Relaxed) == now {
             return None;
         }
         entries.retain(|_, entry| !entry.task.is_finished());
@@ -201,7 +201,7 @@ impl AnswerCache {
         if is_full(&entries) {
             entries.retain(|_, entry| now.saturating_sub(entry.used.load(Ordering::Relaxed)) < UNUSED_SECONDS);
             if is_full(&entries) {
-                self.crowded.store(now, Ordering::Relaxed);
+                self.burst.store(now, Ordering::Relaxed);
                 return None;
             }
         }
@@ -213,7 +213,7 @@ impl AnswerCache {
             sender,
             used: Arc::clone(&used),
             bytes: Arc::clone(&self.bytes),
-            began: self.began,
+            started: self.started,
         };
         let task = AbortOnDropHandle::new(tokio::spawn(follower.run()));
         entries.insert(key.clone(), Entry { seen: seen.clone(), used, task });
@@ -228,18 +228,18 @@ struct Follower {
     sender: watch::Sender<LatestResult>,
     used: Arc<AtomicU64>,
     bytes: Arc<AtomicUsize>,
-    began: Instant,
+    started: Instant,
 }
 
 impl Follower {
     async fn run(self) {
         let (mut index, mut failures) = (0, 0);
         loop {
-            let answer = tokio::select! {
-                answer = self.ask(index) => answer,
+            let response = tokio::select! {
+                response = self.fetch(index) => response,
                 () = self.idle() => return,
             };
-            match answer {
+            match response {
                 Ok((meta, body)) => {
                     fetched(kind(&self.key.query));
                     failures = 0;
@@ -267,7 +267,7 @@ impl Follower {
         }
     }
 
-    async fn ask(&self, min_index: u64) -> Result<(ReadMeta, CachedBody), RequestError> {
+    async fn fetch(&self, min_index: u64) -> Result<(ReadMeta, CachedBody), RequestError> {
         let options = ReadOptions {
             // The blocking query keeps the result up to date, so a stale read is sufficient.
             consistency: Consistency::Stale,
@@ -308,7 +308,7 @@ impl Follower {
     async fn idle(&self) {
         loop {
             let used = Duration::from_secs(self.used.load(Ordering::Relaxed));
-            let Some(left) = (used + IDLE_MAX).checked_sub(self.began.elapsed()) else { return };
+            let Some(left) = (used + IDLE_MAX).checked_sub(self.started.elapsed()) else { return };
             sleep(left + Duration::from_millis(1)).await;
         }
     }
@@ -348,7 +348,7 @@ mod tests {
     struct SilentServer;
 
     impl RequestHandler for SilentServer {
-        fn answer_at_once(&self, _: &Request) -> Option<Result<Response, RequestError>> {
+        fn respond_immediately(&self, _: &Request) -> Option<Result<Response, RequestError>> {
             None
         }
 
@@ -377,8 +377,8 @@ mod tests {
     #[tokio::test]
     async fn a_flood_of_names_neither_grows_the_cache_nor_pushes_out_what_is_used() {
         let backend = Backend::new(Arc::new(SilentServer));
-        let mut cache = AnswerCache::default();
-        let is_kept = |cache: &AnswerCache, name: &str| {
+        let mut cache = ResponseCache::default();
+        let is_cached = |cache: &ResponseCache, name: &str| {
             cache.entries.lock().expect("no thread panicked").contains_key(&key(name))
         };
         for number in 0..ENTRIES_MAX + 100 {
@@ -387,10 +387,11 @@ mod tests {
         }
         // Let time pass while one name stays in use.
         for _ in 0..3 {
-            cache.began = cache.began.checked_sub(Duration::from_secs(UNUSED_SECONDS - 1)).expect("the machine ran");
+            cache.started =
+                cache.started.checked_sub(Duration::from_secs(UNUSED_SECONDS - 1)).expect("the machine ran");
             assert!(cache.follow(&backend, &key("x7")).is_some());
         }
         assert!(cache.follow(&backend, &key("new")).is_some(), "unused entries are evicted");
-        assert!(is_kept(&cache, "x7") && is_kept(&cache, "new") && !is_kept(&cache, "x8"));
+        assert!(is_cached(&cache, "x7") && is_cached(&cache, "new") && !is_cached(&cache, "x8"));
     }
 }

@@ -54,14 +54,14 @@ struct Entry {
 pub struct LeafCertCache {
     datacenter: String,
     entries: Mutex<HashMap<Key, Entry>>,
-    began: Instant,
+    started: Instant,
 }
 
 impl LeafCertCache {
     /// Creates an empty cache for services of this datacenter.
     #[must_use]
     pub fn new(datacenter: String) -> Self {
-        Self { datacenter, entries: Mutex::default(), began: Instant::now() }
+        Self { datacenter, entries: Mutex::default(), started: Instant::now() }
     }
 
     /// Returns the certificate of a service, which may also have host names, and whether it was already cached. With `min_index`, waits until the index
@@ -119,7 +119,7 @@ impl LeafCertCache {
         (service, host_names): (&str, &[String]),
         token: &Token,
     ) -> Result<watch::Receiver<LatestLeaf>, RequestError> {
-        let now = self.began.elapsed().as_secs();
+        let now = self.started.elapsed().as_secs();
         let key = (service.to_owned(), host_names.to_vec(), token.clone());
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(entry) = entries.get(&key).filter(|entry| !entry.task.is_finished()) {
@@ -134,7 +134,7 @@ impl LeafCertCache {
         }
         let (sender, seen) = watch::channel(None);
         let used = Arc::new(AtomicU64::new(now));
-        let keeper = Renewer {
+        let renewer = Renewer {
             backend: backend.clone(),
             datacenter: self.datacenter.clone(),
             service: service.to_owned(),
@@ -142,9 +142,9 @@ impl LeafCertCache {
             token: token.clone(),
             sender,
             used: Arc::clone(&used),
-            began: self.began,
+            started: self.started,
         };
-        let task = AbortOnDropHandle::new(tokio::spawn(keeper.run()));
+        let task = AbortOnDropHandle::new(tokio::spawn(renewer.run()));
         entries.insert(key, Entry { seen: seen.clone(), used, task });
         Ok(seen)
     }
@@ -167,7 +167,7 @@ struct Renewer {
     token: Token,
     sender: watch::Sender<LatestLeaf>,
     used: Arc<AtomicU64>,
-    began: Instant,
+    started: Instant,
 }
 
 impl Renewer {
@@ -205,10 +205,10 @@ impl Renewer {
             _ => WAIT,
         };
         // If the wait times out, the roots have not changed.
-        let Ok(news) = timeout(due, ca_client::roots(&self.backend, &self.token, roots_index)).await else {
+        let Ok(update) = timeout(due, ca_client::roots(&self.backend, &self.token, roots_index)).await else {
             return self.renew(held, None).await.map(|()| roots_index);
         };
-        let KnownRoots { roots, index, .. } = news?;
+        let KnownRoots { roots, index, .. } = update?;
         if let Some(held) = held.as_ref().filter(|held| held.roots != roots) {
             let spread = ROTATION_SPREAD.min(held.ends.duration_since(SystemTime::now()).unwrap_or_default());
             sleep(spread.mul_f64(rand::random())).await;
@@ -253,7 +253,7 @@ impl Renewer {
 
     fn is_idle(&self) -> bool {
         let used = Duration::from_secs(self.used.load(Ordering::Relaxed));
-        used + IDLE_MAX < self.began.elapsed()
+        used + IDLE_MAX < self.started.elapsed()
     }
 }
 

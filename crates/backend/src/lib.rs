@@ -32,7 +32,7 @@ pub type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, RequestError>> +
 /// Request handler: the server itself, or the router of a client agent, which sends requests to a server.
 pub trait RequestHandler: Send + Sync {
     /// Returns the response if it is available without waiting.
-    fn answer_at_once(&self, request: &Request) -> Option<Result<Response, RequestError>>;
+    fn respond_immediately(&self, request: &Request) -> Option<Result<Response, RequestError>>;
 
     /// Handles a request. Dropping the future cancels the request if possible.
     fn call(&self, request: Request) -> Pending<'_, Response>;
@@ -65,7 +65,7 @@ impl Backend {
     /// Returns the error with the exact text for the client.
     pub async fn call(&self, request: Request) -> Result<Response, RequestError> {
         CALLS.count();
-        let response = match self.0.answer_at_once(&request) {
+        let response = match self.0.respond_immediately(&request) {
             Some(response) => response,
             None => self.0.call(request).await,
         };

@@ -76,7 +76,7 @@ impl StoredTokens {
 /// Error while persisting a token.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to persist tokens - {path}: {cause}")]
-pub struct KeepError {
+pub struct PersistError {
     path: String,
     cause: std::io::Error,
 }
@@ -96,17 +96,17 @@ pub struct Tokens {
 }
 
 impl Tokens {
-    /// Loads the configured tokens and the tokens that were persisted in `folder`. Persisted tokens take precedence.
+    /// Loads the configured tokens and the tokens that were persisted in `dir`. Persisted tokens take precedence.
     #[must_use]
-    pub fn open(configured: AclTokens, folder: Option<&Path>) -> Self {
-        let file = folder.map(|folder| folder.join("acl-tokens.json"));
+    pub fn open(configured: AclTokens, dir: Option<&Path>) -> Self {
+        let file = dir.map(|dir| dir.join("acl-tokens.json"));
         let read = |path: &Path| match std::fs::read(path) {
             Ok(text) => serde_json::from_slice(&text).map_err(|error| error.to_string()),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(StoredTokens::default()),
             Err(error) => Err(error.to_string()),
         };
         let set = match file.as_deref().map(read) {
-            Some(Ok(kept)) => kept,
+            Some(Ok(stored)) => stored,
             Some(Err(error)) => {
                 tracing::warn!(
                     target: "agent::acl", %error,
@@ -175,12 +175,12 @@ impl Tokens {
     ///
     /// # Errors
     /// Returns an error if the token cannot be persisted. In this case it is not set either.
-    pub fn set(&self, kind: Kind, token: Token) -> Result<(), KeepError> {
+    pub fn set(&self, kind: Kind, token: Token) -> Result<(), PersistError> {
         let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         let mut set = self.inner.read().unwrap_or_else(PoisonError::into_inner).set.clone();
         *set.slot(kind) = Some(token);
         if let Some(file) = &*file {
-            write(file, &set).map_err(|cause| KeepError { path: file.display().to_string(), cause })?;
+            write(file, &set).map_err(|cause| PersistError { path: file.display().to_string(), cause })?;
         }
         self.inner.write().unwrap_or_else(PoisonError::into_inner).set = set;
         Ok(())
@@ -193,13 +193,13 @@ impl Tokens {
 }
 
 /// Writes a file that only the owner can read. It is written to a temporary file first and then renamed.
-pub fn write(file: &Path, kept: &impl Serialize) -> std::io::Result<()> {
+pub fn write(file: &Path, stored: &impl Serialize) -> std::io::Result<()> {
     use std::io::Write as _;
     use std::os::unix::fs::OpenOptionsExt as _;
     let beside = file.with_extension("tmp");
     let mut open = std::fs::OpenOptions::new();
     let mut out = open.write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
-    out.write_all(&serde_json::to_vec(kept)?)?;
+    out.write_all(&serde_json::to_vec(stored)?)?;
     out.sync_all()?;
     std::fs::rename(beside, file)
 }
@@ -217,13 +217,13 @@ mod tests {
 
     #[test]
     fn tokens_set_over_http_are_persisted_and_take_precedence() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a folder");
         let configured = AclTokens { default: Token::new("d"), ..AclTokens::default() };
-        let tokens = Tokens::open(configured.clone(), Some(folder.path()));
+        let tokens = Tokens::open(configured.clone(), Some(dir.path()));
         assert_eq!((tokens.default_token(), tokens.agent()), (Token::new("d"), Token::new("d")));
         tokens.set(Kind::Agent, Token::new("a")).expect("kept");
         tokens.set(Kind::Recovery, Token::new("r")).expect("kept");
-        let again = Tokens::open(configured, Some(folder.path()));
+        let again = Tokens::open(configured, Some(dir.path()));
         assert_eq!((again.default_token(), again.agent()), (Token::new("d"), Token::new("a")));
         assert_eq!(again.dns(), Token::new("d"));
         again.set(Kind::Dns, Token::new("n")).expect("kept");

@@ -108,11 +108,11 @@ impl Transfers {
     fn open(&self, way: TransferKind) -> Result<u64, RequestError> {
         let number = rand::random();
         let is_open = self.with(|open| {
-            let has_room = open.len() < TRANSFERS_MAX;
-            if has_room {
+            let has_capacity = open.len() < TRANSFERS_MAX;
+            if has_capacity {
                 open.insert(number, Open { way, used: Instant::now() });
             }
-            has_room
+            has_capacity
         });
         if !is_open {
             return Err(failed("too many snapshots are being saved or restored by this server; try again later"));
@@ -298,11 +298,11 @@ mod tests {
     #[tokio::test]
     async fn an_incomplete_restore_is_discarded() {
         let transfers = Transfers { idle_max: Duration::from_millis(20), ..Transfers::default() };
-        let (told, outcome) = tokio::sync::oneshot::channel();
+        let (sender, outcome) = tokio::sync::oneshot::channel();
         let number = transfers
             .receive(|mut from| async move {
                 let read = tokio::task::spawn_blocking(move || from.read_to_end(&mut Vec::new())).await.unwrap();
-                let _ = told.send(read.map_err(|error| error.to_string()));
+                let _ = sender.send(read.map_err(|error| error.to_string()));
                 Ok(())
             })
             .unwrap();

@@ -4,7 +4,7 @@ use config::schema::{Kind, OLD_FLAGS, Setting, settings};
 use config::{Format, Inputs, Loaded, Source};
 
 use super::command::{Command, Run, Shared, flag_list};
-use super::flags::{Flag, Parsed, Takes, parse as parse_flags};
+use super::flags::{Flag, Parsed, ValueKind, parse as parse_flags};
 use super::sources::{check_data_dir, host, read};
 
 /// The row.
@@ -23,20 +23,24 @@ pub const COMMAND: Command = Command {
 const OWN_FLAGS: &[Flag] = &[
     Flag::new(
         "config-dir",
-        Takes::Text("value"),
+        ValueKind::Text("value"),
         "Directory with .json and .hcl files, read in alphabetical order. May be repeated.",
     ),
-    Flag::new("config-file", Takes::Text("value"), "Configuration file, .json or .hcl. May be repeated."),
-    Flag::new("config-format", Takes::Text("string"), "Format of all configuration files: hcl or json."),
-    Flag::new("dev", Takes::Bool, "Run a development server that stores nothing on disk."),
-    Flag::new("hcl", Takes::Text("value"), "HCL fragment that takes precedence over files and flags. May be repeated."),
+    Flag::new("config-file", ValueKind::Text("value"), "Configuration file, .json or .hcl. May be repeated."),
+    Flag::new("config-format", ValueKind::Text("string"), "Format of all configuration files: hcl or json."),
+    Flag::new("dev", ValueKind::Bool, "Run a development server that stores nothing on disk."),
+    Flag::new(
+        "hcl",
+        ValueKind::Text("value"),
+        "HCL fragment that takes precedence over files and flags. May be repeated.",
+    ),
 ];
 
 /// All flags of `consul agent`, by name.
 #[must_use]
 pub fn flags() -> Vec<Flag> {
     let of_setting = |setting: &&'static Setting| !setting.flag.is_empty();
-    let old = OLD_FLAGS.iter().map(|old| Flag::new(old.flag, Takes::Text("value"), old.doc));
+    let old = OLD_FLAGS.iter().map(|old| Flag::new(old.flag, ValueKind::Text("value"), old.doc));
     let mut flags: Vec<Flag> =
         settings().filter(of_setting).map(flag_of).chain(OWN_FLAGS.iter().copied()).chain(old).collect();
     flags.sort_by_key(|flag| flag.name);
@@ -45,10 +49,10 @@ pub fn flags() -> Vec<Flag> {
 
 fn flag_of(setting: &'static Setting) -> Flag {
     let takes = match setting.kind {
-        Kind::Bool => Takes::Bool,
-        Kind::Int => Takes::Int,
-        Kind::TextMap => Takes::Text("key:value"),
-        _ => Takes::Text("value"),
+        Kind::Bool => ValueKind::Bool,
+        Kind::Int => ValueKind::Int,
+        Kind::TextMap => ValueKind::Text("key:value"),
+        _ => ValueKind::Text("value"),
     };
     Flag::new(setting.flag, takes, setting.doc)
 }
@@ -60,19 +64,19 @@ pub fn parse(words: &[String]) -> Result<Loaded, String> {
 }
 
 /// The same over what servers have told the agent. `file` counts as one of the files of its folder.
-pub fn parse_with(words: &[String], told: &[Source], file: Option<&Source>) -> Result<Loaded, String> {
+pub fn parse_with(words: &[String], from_servers: &[Source], file: Option<&Source>) -> Result<Loaded, String> {
     let flags = flags();
     let parsed = parse_flags(&flags, words)
         .map_err(|message| format!("{message}\nUsage:\n{}==> error parsing flags: {message}", flag_list(&flags)))?;
     if !parsed.args.is_empty() {
         return Err(format!("==> Unexpected extra arguments: [{}]", super::input::surplus(&parsed.args)));
     }
-    load(&parsed, told, file).map_err(|message| format!("==> {message}"))
+    load(&parsed, from_servers, file).map_err(|message| format!("==> {message}"))
 }
 
-fn load(parsed: &Parsed, told: &[Source], file: Option<&Source>) -> Result<Loaded, String> {
+fn load(parsed: &Parsed, from_servers: &[Source], file: Option<&Source>) -> Result<Loaded, String> {
     let format = config_format(parsed.text("config-format"))?;
-    let files = intro_token().into_iter().chain(told.iter().cloned()).collect();
+    let files = intro_token().into_iter().chain(from_servers.iter().cloned()).collect();
     let mut inputs = Inputs { dev: parsed.is_set("dev"), files, ..Inputs::default() };
     let mut skipped = Vec::new();
     for (flag, value) in &parsed.flags {
@@ -152,17 +156,17 @@ mod tests {
     }
 
     #[test]
-    fn a_file_in_memory_takes_its_place_in_its_folder() {
+    fn a_file_in_memory_takes_its_place_in_its_dir() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = dir.path().display();
+        let directory = dir.path().display();
         let file = |name: &str, node: &str| {
             let text = format!("{{\"node_name\": \"{node}\", \"retry_join\": [\"{node}\"]}}");
-            Source { name: format!("{folder}/{name}.json"), format: Format::Json, text }
+            Source { name: format!("{directory}/{name}.json"), format: Format::Json, text }
         };
         for on_disk in [file("a", "a"), file("local", "old"), file("z", "z")] {
             std::fs::write(on_disk.name, on_disk.text).unwrap();
         }
-        let line = words(&format!("-dev -bind=127.0.0.1 -config-dir={folder}"));
+        let line = words(&format!("-dev -bind=127.0.0.1 -config-dir={directory}"));
         let config = parse_with(&line, &[], Some(&file("local", "local"))).unwrap().config;
         assert_eq!((config.node_name.as_str(), config.retry_join), ("z", vec!["a".into(), "local".into(), "z".into()]));
         let elsewhere = parse_with(&words("-dev -bind=127.0.0.1"), &[], Some(&file("local", "local"))).unwrap().config;

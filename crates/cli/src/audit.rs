@@ -32,7 +32,7 @@ pub const VERIFY: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     if parsed.args.is_empty() {
-        return Err(Failure::misuse("expected the files to check"));
+        return Err(Failure::usage_error("expected the files to check"));
     }
     let paths: Vec<PathBuf> = parsed.args.iter().map(PathBuf::from).collect();
     let checked = verify(&paths).map_err(Failure::new)?;

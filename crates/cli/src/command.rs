@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use super::flags::{Flag, Parsed, Takes, parse};
+use super::flags::{Flag, Parsed, ValueKind, parse};
 
 /// Exit code where the command line names no command.
 const EXIT_NO_COMMAND: u8 = 127;
@@ -112,37 +112,37 @@ impl Failure {
 
     /// A wrong use: the help follows the message.
     #[must_use]
-    pub fn misuse(message: impl Into<String>) -> Self {
+    pub fn usage_error(message: impl Into<String>) -> Self {
         Self { with_help: true, ..Self::new(message) }
     }
 }
 
 /// Flags that say how to reach the agent.
 const HTTP_FLAGS: &[Flag] = &[
-    Flag::new("ca-file", Takes::Text("value"), "PEM file with CA certificates for TLS. Also CONSUL_CACERT."),
-    Flag::new("ca-path", Takes::Text("value"), "Directory with CA certificates for TLS. Also CONSUL_CAPATH."),
-    Flag::new("client-cert", Takes::Text("value"), "Client certificate for TLS. Also CONSUL_CLIENT_CERT."),
-    Flag::new("client-key", Takes::Text("value"), "Private key of the client certificate. Also CONSUL_CLIENT_KEY."),
+    Flag::new("ca-file", ValueKind::Text("value"), "PEM file with CA certificates for TLS. Also CONSUL_CACERT."),
+    Flag::new("ca-path", ValueKind::Text("value"), "Directory with CA certificates for TLS. Also CONSUL_CAPATH."),
+    Flag::new("client-cert", ValueKind::Text("value"), "Client certificate for TLS. Also CONSUL_CLIENT_CERT."),
+    Flag::new("client-key", ValueKind::Text("value"), "Private key of the client certificate. Also CONSUL_CLIENT_KEY."),
     Flag::new(
         "http-addr",
-        Takes::Text("address"),
+        ValueKind::Text("address"),
         "Address of the agent's HTTP API: host:port, https://host:port or unix:///path. Also CONSUL_HTTP_ADDR. Defaults \
         to http://127.0.0.1:8500.",
     ),
     Flag::new(
         "tls-server-name",
-        Takes::Text("value"),
+        ValueKind::Text("value"),
         "Server name to expect in the agent's certificate. Also CONSUL_TLS_SERVER_NAME.",
     ),
-    Flag::new("token", Takes::Text("value"), "ACL token for the request. Also CONSUL_HTTP_TOKEN."),
-    Flag::new("token-file", Takes::Text("value"), "File with the ACL token. Also CONSUL_HTTP_TOKEN_FILE."),
+    Flag::new("token", ValueKind::Text("value"), "ACL token for the request. Also CONSUL_HTTP_TOKEN."),
+    Flag::new("token-file", ValueKind::Text("value"), "File with the ACL token. Also CONSUL_HTTP_TOKEN_FILE."),
 ];
 
 /// Flags that say which servers are asked how.
 const SERVER_FLAGS: &[Flag] = &[
-    Flag::new("datacenter", Takes::Text("value"), "Datacenter to query. Defaults to the agent's datacenter."),
-    Flag::new("namespace", Takes::Text("value"), "Accepted for compatibility. Only the namespace default exists."),
-    Flag::new("stale", Takes::Bool, "Allow any server to answer, not only the leader."),
+    Flag::new("datacenter", ValueKind::Text("value"), "Datacenter to query. Defaults to the agent's datacenter."),
+    Flag::new("namespace", ValueKind::Text("value"), "Accepted for compatibility. Only the namespace default exists."),
+    Flag::new("stale", ValueKind::Bool, "Allow any server to answer, not only the leader."),
 ];
 
 impl Command {
@@ -268,9 +268,9 @@ pub fn flag_list(flags: &[Flag]) -> String {
         .iter()
         .map(|flag| {
             let value = match flag.takes {
-                Takes::Bool => String::new(),
-                Takes::Text(name) => format!("=<{name}>"),
-                Takes::Int | Takes::Uint => "=<number>".to_owned(),
+                ValueKind::Bool => String::new(),
+                ValueKind::Text(name) => format!("=<{name}>"),
+                ValueKind::Int | ValueKind::Uint => "=<number>".to_owned(),
             };
             format!("  -{}{value}\n{}\n", flag.name, wrapped(flag.help, "     "))
         })

@@ -60,17 +60,21 @@ struct ShellProfile {
 }
 
 /// The files of the shells that this user has.
-fn places(home: &Path, program: &str) -> Vec<ShellProfile> {
-    let mut places = Vec::new();
+fn shell_profiles(home: &Path, program: &str) -> Vec<ShellProfile> {
+    let mut shell_profiles = Vec::new();
     if let Some(file) = BASH_FILES.iter().map(|name| home.join(name)).find(|file| file.is_file()) {
-        places.push(ShellProfile { file, text: format!("complete -o default -C {program} consul\n"), is_whole: false });
+        shell_profiles.push(ShellProfile {
+            file,
+            text: format!("complete -o default -C {program} consul\n"),
+            is_whole: false,
+        });
     }
     let zsh = home.join(".zshrc");
     if zsh.is_file() {
         let text = format!(
             "autoload -U +X bashcompinit && bashcompinit\ncomplete -o nospace -o default -C {program} consul\n"
         );
-        places.push(ShellProfile { file: zsh, text, is_whole: false });
+        shell_profiles.push(ShellProfile { file: zsh, text, is_whole: false });
     }
     let fish = home.join(".config/fish");
     if fish.is_dir() {
@@ -78,19 +82,19 @@ fn places(home: &Path, program: &str) -> Vec<ShellProfile> {
             "complete --command consul --arguments '(env COMP_LINE=(commandline --cut-at-cursor --current-process | \
              string collect) {program})'\n"
         );
-        places.push(ShellProfile { file: fish.join("completions/consul.fish"), text, is_whole: true });
+        shell_profiles.push(ShellProfile { file: fish.join("completions/consul.fish"), text, is_whole: true });
     }
-    places
+    shell_profiles
 }
 
 /// Installs completion, or takes it away.
 pub fn set_up(home: &Path, program: &str, install: bool) -> Outcome {
-    let places = places(home, program);
-    if places.is_empty() {
+    let shell_profiles = shell_profiles(home, program);
+    if shell_profiles.is_empty() {
         return Err(failure(&["Did not find any shells to install".to_owned()]));
     }
-    let change = |place: &ShellProfile| if install { add(place) } else { remove(place) };
-    let errors: Vec<String> = places.iter().filter_map(|place| change(place).err()).collect();
+    let change = |profile: &ShellProfile| if install { add(profile) } else { remove(profile) };
+    let errors: Vec<String> = shell_profiles.iter().filter_map(|profile| change(profile).err()).collect();
     if errors.is_empty() { Ok(Report::silent()) } else { Err(failure(&errors)) }
 }
 
@@ -100,36 +104,36 @@ fn failure(errors: &[String]) -> Failure {
     Failure::new(format!("Error executing CLI: {count} occurred:\n{list}\n"))
 }
 
-fn add(place: &ShellProfile) -> Result<(), String> {
-    let file = place.file.display();
-    let old = std::fs::read_to_string(&place.file).unwrap_or_default();
-    if is_there(&old, place) {
+fn add(profile: &ShellProfile) -> Result<(), String> {
+    let file = profile.file.display();
+    let old = std::fs::read_to_string(&profile.file).unwrap_or_default();
+    if is_there(&old, profile) {
         return Err(format!("already installed in {file}"));
     }
-    if let Some(folder) = place.file.parent() {
-        std::fs::create_dir_all(folder).map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
+    if let Some(dir) = profile.file.parent() {
+        std::fs::create_dir_all(dir).map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
     }
     let gap = if old.is_empty() || old.ends_with('\n') { "" } else { "\n" };
-    let new = if place.is_whole { place.text.clone() } else { format!("{old}{gap}{}", place.text) };
-    std::fs::write(&place.file, new).map_err(|error| format!("cannot write {file}: {error}"))
+    let new = if profile.is_whole { profile.text.clone() } else { format!("{old}{gap}{}", profile.text) };
+    std::fs::write(&profile.file, new).map_err(|error| format!("cannot write {file}: {error}"))
 }
 
-fn remove(place: &ShellProfile) -> Result<(), String> {
-    let file = place.file.display();
-    let old = std::fs::read_to_string(&place.file).unwrap_or_default();
-    if !is_there(&old, place) {
+fn remove(profile: &ShellProfile) -> Result<(), String> {
+    let file = profile.file.display();
+    let old = std::fs::read_to_string(&profile.file).unwrap_or_default();
+    if !is_there(&old, profile) {
         return Err(format!("does not installed in {file}"));
     }
-    if place.is_whole {
-        return std::fs::remove_file(&place.file).map_err(|error| format!("cannot remove {file}: {error}"));
+    if profile.is_whole {
+        return std::fs::remove_file(&profile.file).map_err(|error| format!("cannot remove {file}: {error}"));
     }
-    let ours: Vec<&str> = place.text.lines().collect();
-    let kept: String = old.lines().filter(|line| !ours.contains(line)).flat_map(|line| [line, "\n"]).collect();
-    std::fs::write(&place.file, kept).map_err(|error| format!("cannot write {file}: {error}"))
+    let ours: Vec<&str> = profile.text.lines().collect();
+    let retained: String = old.lines().filter(|line| !ours.contains(line)).flat_map(|line| [line, "\n"]).collect();
+    std::fs::write(&profile.file, retained).map_err(|error| format!("cannot write {file}: {error}"))
 }
 
-fn is_there(text: &str, place: &ShellProfile) -> bool {
-    let last = place.text.lines().last().unwrap_or_default();
+fn is_there(text: &str, profile: &ShellProfile) -> bool {
+    let last = profile.text.lines().last().unwrap_or_default();
     text.lines().any(|line| line == last)
 }
 

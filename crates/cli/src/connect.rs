@@ -152,9 +152,9 @@ mod tests {
 
     #[test]
     fn the_token_is_that_of_the_first_place_that_has_one() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let file = |name: &str, text: &str| {
-            let path = folder.path().join(name);
+            let path = dir.path().join(name);
             std::fs::write(&path, text).unwrap();
             path.display().to_string()
         };

@@ -52,7 +52,7 @@ fn run_agent(words: &[String], start: StartAgent) -> Result<ExitCode, String> {
 
 /// The process's own folder belongs to its effective user.
 fn is_root() -> bool {
-    std::fs::metadata("/proc/self").is_ok_and(|folder| folder.uid() == 0)
+    std::fs::metadata("/proc/self").is_ok_and(|dir| dir.uid() == 0)
 }
 
 /// Variables of the official image. An empty variable counts as unset.
@@ -121,11 +121,11 @@ impl Environment {
             (Ok(user), Ok(group)) => (user, group),
             (Err(message), _) | (_, Err(message)) => return message,
         };
-        for folder in [&self.data_dir, &self.config_dir] {
-            let is_foreign = std::fs::metadata(folder).is_ok_and(|folder| folder.uid() != user);
-            if is_foreign && let Err(error) = chown(folder, Some(user), Some(group)) {
+        for dir in [&self.data_dir, &self.config_dir] {
+            let is_foreign = std::fs::metadata(dir).is_ok_and(|dir| dir.uid() != user);
+            if is_foreign && let Err(error) = chown(dir, Some(user), Some(group)) {
                 // A read-only mount can still be read; the agent itself complains about what it cannot use.
-                eprintln!("==> cannot change the owner of {}: {error}", folder.display());
+                eprintln!("==> cannot change the owner of {}: {error}", dir.display());
             }
         }
         let mut command = Command::new("/proc/self/exe");
@@ -157,14 +157,14 @@ mod tests {
             Interface::new("eth0", "10.0.0.8".parse().unwrap()),
             Interface::new("lo", "127.0.0.1".parse().unwrap()),
         ];
-        let folders = "-data-dir=/consul/data -config-dir=/consul/config";
+        let dirs = "-data-dir=/consul/data -config-dir=/consul/config";
         for (set, given, wanted) in [
-            (&[][..], "-dev -client 0.0.0.0", format!("{folders} -dev -client 0.0.0.0")),
-            (&[("CONSUL_BIND_INTERFACE", "")], "", folders.to_owned()),
+            (&[][..], "-dev -client 0.0.0.0", format!("{dirs} -dev -client 0.0.0.0")),
+            (&[("CONSUL_BIND_INTERFACE", "")], "", dirs.to_owned()),
             (
                 &[("CONSUL_BIND_INTERFACE", "eth0"), ("CONSUL_CLIENT_INTERFACE", "lo")],
                 "-server",
-                format!("{folders} -bind=10.0.0.7 -client=127.0.0.1 -server"),
+                format!("{dirs} -bind=10.0.0.7 -client=127.0.0.1 -server"),
             ),
             (
                 &[("CONSUL_DATA_DIR", "/d"), ("CONSUL_CONFIG_DIR", "/c")],
@@ -178,7 +178,7 @@ mod tests {
                 "-data-dir=/consul/data -config-dir=/consul/config -node=a".to_owned(),
             ),
             (&[], "--config-dir /consul/config/", "-data-dir=/consul/data --config-dir /consul/config/".to_owned()),
-            (&[], "-config-dir=/other", format!("{folders} -config-dir=/other")),
+            (&[], "-config-dir=/other", format!("{dirs} -config-dir=/other")),
         ] {
             let arguments = environment(set).arguments(&words(given), &interfaces);
             assert_eq!(arguments, Ok(words(&wanted)), "{set:?} {given}");
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_configuration_in_the_environment_is_a_file_of_the_folder() {
+    fn the_configuration_in_the_environment_is_a_file_of_the_dir() {
         assert!(environment(&[]).local_config().is_none());
         let set = [("CONSUL_LOCAL_CONFIG", "{}"), ("CONSUL_CONFIG_DIR", "/c")];
         let source = environment(&set).local_config().unwrap();

@@ -5,7 +5,7 @@ use filter::pattern;
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
-use super::flags::{Flag, Parsed, Takes};
+use super::flags::{Flag, Parsed, ValueKind};
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -15,10 +15,10 @@ pub const COMMAND: Command = Command {
     about: "Sends a user event to all agents in a datacenter. It has a name and a payload of up to about 400 \
             bytes. Filters are regular expressions that select the agents.",
     flags: &[
-        Flag::new("name", Takes::Text("string"), "Name of the event. Required."),
-        Flag::new("node", Takes::Text("string"), "Regular expression for node names."),
-        Flag::new("service", Takes::Text("string"), "Regular expression for service names on a node."),
-        Flag::new("tag", Takes::Text("string"), "Regular expression for service tags. Requires -service."),
+        Flag::new("name", ValueKind::Text("string"), "Name of the event. Required."),
+        Flag::new("node", ValueKind::Text("string"), "Regular expression for node names."),
+        Flag::new("service", ValueKind::Text("string"), "Regular expression for service names on a node."),
+        Flag::new("tag", ValueKind::Text("string"), "Regular expression for service tags. Requires -service."),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
@@ -29,12 +29,12 @@ fn run(parsed: &Parsed) -> Outcome {
     let payload = match parsed.args.as_slice() {
         [] => Vec::new(),
         [payload] => payload.clone().into_bytes(),
-        _ => return Err(Failure::misuse("Too many command line arguments.")),
+        _ => return Err(Failure::usage_error("Too many command line arguments.")),
     };
     let event =
         EventToFire { name: text("name"), payload, node: text("node"), service: text("service"), tag: text("tag") };
     if event.name.is_empty() {
-        return Err(Failure::misuse("Event name must be specified"));
+        return Err(Failure::usage_error("Event name must be specified"));
     }
     for (which, filter) in [("node", &event.node), ("service", &event.service), ("tag", &event.tag)] {
         pattern::compile(filter)

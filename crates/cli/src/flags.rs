@@ -4,7 +4,7 @@
 
 /// Type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Takes {
+pub enum ValueKind {
     /// Nothing, or `=true` and `=false`.
     Bool,
     /// Text; the word names it in the help.
@@ -21,7 +21,7 @@ pub struct Flag {
     /// Name without the dash.
     pub name: &'static str,
     /// Type of its value.
-    pub takes: Takes,
+    pub takes: ValueKind,
     /// Description.
     pub help: &'static str,
 }
@@ -29,7 +29,7 @@ pub struct Flag {
 impl Flag {
     /// A flag.
     #[must_use]
-    pub const fn new(name: &'static str, takes: Takes, help: &'static str) -> Self {
+    pub const fn new(name: &'static str, takes: ValueKind, help: &'static str) -> Self {
         Self { name, takes, help }
     }
 }
@@ -91,8 +91,8 @@ pub fn parse(table: &[Flag], words: &[String]) -> Result<Parsed, String> {
         let bare = word.strip_prefix("--").or_else(|| word.strip_prefix('-')).unwrap_or(word);
         if bare.is_empty() || bare.starts_with(['-', '=']) {
             // After a name the value may be a secret.
-            let shown = if bare.starts_with('-') { word.split('=').next().unwrap_or_default() } else { word };
-            return Err(format!("bad flag syntax: {shown}"));
+            let rendered = if bare.starts_with('-') { word.split('=').next().unwrap_or_default() } else { word };
+            return Err(format!("bad flag syntax: {rendered}"));
         }
         let (name, given) = match bare.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
@@ -103,7 +103,7 @@ pub fn parse(table: &[Flag], words: &[String]) -> Result<Parsed, String> {
         };
         let value = match (flag.takes, given) {
             (_, Some(value)) => value,
-            (Takes::Bool, None) => "true".to_owned(),
+            (ValueKind::Bool, None) => "true".to_owned(),
             (_, None) => rest.next().cloned().ok_or_else(|| format!("flag needs an argument: -{name}"))?,
         };
         check(flag, &value)?;
@@ -120,13 +120,13 @@ fn suggestion(table: &[Flag], name: &str) -> String {
 fn check(flag: &Flag, value: &str) -> Result<(), String> {
     let name = flag.name;
     match flag.takes {
-        Takes::Bool if config::parse_bool(value).is_none() => Err(format!(
+        ValueKind::Bool if config::parse_bool(value).is_none() => Err(format!(
             "invalid boolean value {value:?} for -{name}: strconv.ParseBool: parsing {value:?}: invalid syntax"
         )),
-        Takes::Int if value.parse::<i64>().is_err() => {
+        ValueKind::Int if value.parse::<i64>().is_err() => {
             Err(format!("invalid value {value:?} for flag -{name}: parse error"))
         }
-        Takes::Uint if parse_uint(value).is_none() => {
+        ValueKind::Uint if parse_uint(value).is_none() => {
             Err(format!("invalid value {value:?} for flag -{name}: parse error"))
         }
         _ => Ok(()),
@@ -145,10 +145,10 @@ mod tests {
     use super::*;
 
     const TABLE: &[Flag] = &[
-        Flag::new("bool", Takes::Bool, "b"),
-        Flag::new("text", Takes::Text("value"), "t"),
-        Flag::new("count", Takes::Uint, "c"),
-        Flag::new("port", Takes::Int, "p"),
+        Flag::new("bool", ValueKind::Bool, "b"),
+        Flag::new("text", ValueKind::Text("value"), "t"),
+        Flag::new("count", ValueKind::Uint, "c"),
+        Flag::new("port", ValueKind::Int, "p"),
     ];
 
     fn words(line: &str) -> Vec<String> {

@@ -34,6 +34,6 @@ pub fn too_many(expected: &str, got: usize) -> String {
 /// Surplus words for a message. From the first flag on they are left out: a token may follow.
 #[must_use]
 pub fn surplus(words: &[String]) -> String {
-    let shown: Vec<&str> = words.iter().map(String::as_str).take_while(|word| !word.starts_with('-')).collect();
-    shown.join(" ")
+    let rendered: Vec<&str> = words.iter().map(String::as_str).take_while(|word| !word.starts_with('-')).collect();
+    rendered.join(" ")
 }

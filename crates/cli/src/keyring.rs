@@ -6,7 +6,7 @@ use client::{KeyChange, KeyringPool};
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
-use super::flags::{Flag, Parsed, Takes};
+use super::flags::{Flag, Parsed, ValueKind};
 
 /// Copies of answers that may be asked for.
 const RELAY_FACTOR_MAX: u64 = 5;
@@ -19,17 +19,17 @@ pub const COMMAND: Command = Command {
     about: "Lists and changes the gossip encryption keys on all members of the LAN and WAN pools. To rotate the \
             key, -install the new one, -use it, then -remove the old one. The agent must be a server.",
     flags: &[
-        Flag::new("install", Takes::Text("string"), "Install this key on all members, for decryption."),
-        Flag::new("list", Takes::Bool, "List all keys and the number of members that have each."),
-        Flag::new("list-primary", Takes::Bool, "List the primary keys, which members use for encryption."),
-        Flag::new("local-only", Takes::Bool, "List the keys of the LAN pool only."),
-        Flag::new("relay-factor", Takes::Int, "Number of additional members that relay each response, 0 to 5."),
+        Flag::new("install", ValueKind::Text("string"), "Install this key on all members, for decryption."),
+        Flag::new("list", ValueKind::Bool, "List all keys and the number of members that have each."),
+        Flag::new("list-primary", ValueKind::Bool, "List the primary keys, which members use for encryption."),
+        Flag::new("local-only", ValueKind::Bool, "List the keys of the LAN pool only."),
+        Flag::new("relay-factor", ValueKind::Int, "Number of additional members that relay each response, 0 to 5."),
         Flag::new(
             "remove",
-            Takes::Text("string"),
+            ValueKind::Text("string"),
             "Remove this key from all members. The primary key cannot be removed.",
         ),
-        Flag::new("use", Takes::Text("string"), "Make this installed key the primary key."),
+        Flag::new("use", ValueKind::Text("string"), "Make this installed key the primary key."),
     ],
     shared: Shared::Http,
     run: Run::Once(run),
@@ -46,7 +46,7 @@ fn run(parsed: &Parsed) -> Outcome {
     let (list, primary) = (parsed.is_set("list"), parsed.is_set("list-primary"));
     let actions = changes.len() + usize::from(list) + usize::from(primary);
     if actions == 0 {
-        return Err(Failure::misuse("one of -install, -list, -list-primary, -remove and -use is needed"));
+        return Err(Failure::usage_error("one of -install, -list, -list-primary, -remove and -use is needed"));
     }
     if actions > 1 {
         return Err(Failure::new("Only a single action is allowed"));

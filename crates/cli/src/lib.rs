@@ -277,9 +277,9 @@ mod tests {
             }
             let flag = &flags[pick % flags.len()];
             let value = match flag.takes {
-                flags::Takes::Bool => "true".to_owned(),
-                flags::Takes::Int | flags::Takes::Uint => "7".to_owned(),
-                flags::Takes::Text(_) => value,
+                flags::ValueKind::Bool => "true".to_owned(),
+                flags::ValueKind::Int | flags::ValueKind::Uint => "7".to_owned(),
+                flags::ValueKind::Text(_) => value,
             };
             for line in [vec![format!("--{}={value}", flag.name)], vec![format!("-{}={value}", flag.name), "x".to_owned()]] {
                 let parsed = flags::parse(&flags, &line).unwrap();

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 
 /// Time for the program to exit after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
@@ -37,19 +37,23 @@ pub const COMMAND: Command = Command {
             CHILD receives SIGTERM and has five seconds to exit. CONSUL_LOCK_HELD=true is set in the environment \
             of CHILD.",
     flags: &[
-        Flag::new("child-exit-code", Takes::Bool, "Exit with status 2 if CHILD fails."),
-        Flag::new("monitor-retry", Takes::Uint, "Number of retries if the lock cannot be monitored. Defaults to 3."),
-        Flag::new("n", Takes::Int, "Maximum number of holders. Defaults to 1."),
-        Flag::new("name", Takes::Text("string"), "Name of the session. Defaults to a name with PREFIX and CHILD."),
-        Flag::new("pass-stdin", Takes::Bool, "Pass stdin to CHILD."),
-        Flag::new("shell", Takes::Bool, "Run CHILD in a shell: SHELL, or /bin/sh (default)."),
+        Flag::new("child-exit-code", ValueKind::Bool, "Exit with status 2 if CHILD fails."),
+        Flag::new(
+            "monitor-retry",
+            ValueKind::Uint,
+            "Number of retries if the lock cannot be monitored. Defaults to 3.",
+        ),
+        Flag::new("n", ValueKind::Int, "Maximum number of holders. Defaults to 1."),
+        Flag::new("name", ValueKind::Text("string"), "Name of the session. Defaults to a name with PREFIX and CHILD."),
+        Flag::new("pass-stdin", ValueKind::Bool, "Pass stdin to CHILD."),
+        Flag::new("shell", ValueKind::Bool, "Run CHILD in a shell: SHELL, or /bin/sh (default)."),
         Flag::new(
             "timeout",
-            Takes::Text("duration"),
+            ValueKind::Text("duration"),
             "Maximum time to wait for the lock, such as 10s. Defaults to no limit.",
         ),
-        Flag::new("try", Takes::Text("duration"), "Old name of -timeout."),
-        Flag::new("verbose", Takes::Bool, "Show progress."),
+        Flag::new("try", ValueKind::Text("duration"), "Old name of -timeout."),
+        Flag::new("verbose", ValueKind::Bool, "Show progress."),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
@@ -62,7 +66,7 @@ struct Job {
     timeout: Option<Duration>,
     is_shell: bool,
     passes_stdin: bool,
-    tells_exit: bool,
+    forwards_exit_code: bool,
     is_verbose: bool,
 }
 
@@ -109,7 +113,7 @@ impl Job {
             timeout,
             is_shell: parsed.value("shell").is_none() || parsed.is_set("shell"),
             passes_stdin: parsed.is_set("pass-stdin"),
-            tells_exit: parsed.is_set("child-exit-code"),
+            forwards_exit_code: parsed.is_set("child-exit-code"),
             is_verbose: parsed.is_set("verbose"),
         })
     }
@@ -135,7 +139,7 @@ impl Job {
         let acquired = tokio::select! {
             acquired = contender.acquire() => Some(acquired),
             () = expired(self.timeout) => None,
-            () = signals.told_to_stop() => None,
+            () = signals.stop_signal() => None,
         };
         let outcome = match acquired {
             Some(Ok(())) => self.hold(&contender, &mut signals).await,
@@ -192,7 +196,7 @@ impl Job {
     }
 
     fn child_failed(&self, err: String) -> Report {
-        Report { err, code: if self.tells_exit { EXIT_CHILD_FAILED } else { 0 }, ..Report::default() }
+        Report { err, code: if self.forwards_exit_code { EXIT_CHILD_FAILED } else { 0 }, ..Report::default() }
     }
 
     fn program(&self) -> Program {
@@ -288,7 +292,7 @@ impl Signals {
     }
 
     /// Waits for a signal that means the end; others say nothing as long as there is no child.
-    async fn told_to_stop(&mut self) {
+    async fn stop_signal(&mut self) {
         self.forward_until_stop(None).await;
     }
 

@@ -15,12 +15,12 @@ use tokio::time::timeout;
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::{query_options, with_agent};
-use super::flags::{Flag, Parsed, Takes};
+use super::flags::{Flag, Parsed, ValueKind};
 
 /// Largest head of the request that a browser comes back with, bytes.
 const HEAD_BYTES_MAX: usize = 32 << 10;
 /// Time for the user to log in.
-const PATIENCE: Duration = Duration::from_secs(600);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for the request of the browser.
 const REQUEST_TIME: Duration = Duration::from_secs(10);
 
@@ -32,14 +32,18 @@ pub const COMMAND: Command = Command {
     about: "Exchanges a credential for an ACL token and writes its secret ID to a file. With -type=oidc, it \
             prints a URL and waits for the login in the browser.",
     flags: &[
-        Flag::new("method", Takes::Text("string"), "Name of the auth method."),
-        Flag::new("type", Takes::Text("string"), "Type of the auth method: oidc logs in with the browser."),
-        Flag::new("bearer-token-file", Takes::Text("string"), "File with the credential, such as a JWT."),
-        Flag::new("token-sink-file", Takes::Text("string"), "File for the secret ID of the new token."),
-        Flag::new("meta", Takes::Text("value"), "Metadata for the token description, as key=value. May be repeated."),
+        Flag::new("method", ValueKind::Text("string"), "Name of the auth method."),
+        Flag::new("type", ValueKind::Text("string"), "Type of the auth method: oidc logs in with the browser."),
+        Flag::new("bearer-token-file", ValueKind::Text("string"), "File with the credential, such as a JWT."),
+        Flag::new("token-sink-file", ValueKind::Text("string"), "File for the secret ID of the new token."),
+        Flag::new(
+            "meta",
+            ValueKind::Text("value"),
+            "Metadata for the token description, as key=value. May be repeated.",
+        ),
         Flag::new(
             "oidc-callback-listen-addr",
-            Takes::Text("string"),
+            ValueKind::Text("string"),
             "Address for the redirect from the browser. Defaults to localhost:8550.",
         ),
     ],
@@ -48,7 +52,7 @@ pub const COMMAND: Command = Command {
 };
 
 fn required<'a>(parsed: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
-    parsed.text(name).ok_or_else(|| Failure::misuse(format!("Missing required '-{name}' flag")))
+    parsed.text(name).ok_or_else(|| Failure::usage_error(format!("Missing required '-{name}' flag")))
 }
 
 fn run(parsed: &Parsed) -> Outcome {
@@ -64,8 +68,8 @@ fn run(parsed: &Parsed) -> Outcome {
         let token = if is_oidc {
             by_browser(&client, parsed, method, &meta).await?
         } else {
-            let made = client.login(method, &bearer, &meta, &query_options(parsed).datacenter).await;
-            made.map_err(|error| Failure::new(format!("Error logging in: {error}")))?
+            let created = client.login(method, &bearer, &meta, &query_options(parsed).datacenter).await;
+            created.map_err(|error| Failure::new(format!("Error logging in: {error}")))?
         };
         write_secret(sink, token["SecretID"].as_str().unwrap_or_default())
             .map_err(|error| Failure::new(format!("Error writing token to file sink: {}", os_error_text(&error))))?;
@@ -81,8 +85,8 @@ fn meta(parsed: &Parsed) -> Result<Json, Failure> {
     let mut meta = serde_json::Map::new();
     for text in parsed.values("meta") {
         let Some((key, value)) = text.split_once('=') else {
-            let why = format!("invalid value {text:?} for flag -meta: Missing \"=\" value in argument: {text}");
-            return Err(Failure::misuse(why));
+            let reason = format!("invalid value {text:?} for flag -meta: Missing \"=\" value in argument: {text}");
+            return Err(Failure::usage_error(reason));
         };
         meta.insert(key.to_owned(), Json::String(value.to_owned()));
     }
@@ -113,11 +117,12 @@ async fn by_browser(client: &Client, parsed: &Parsed, method: &str, meta: &Json)
     let redirect = format!("http://{address}/oidc/callback");
     let body = json!({"AuthMethod": method, "RedirectURI": redirect, "ClientNonce": nonce, "Meta": meta});
     let url = client.acl_post(&["oidc", "auth-url"], &body, &datacenter).await.map_err(failed)?;
-    let shown = format!("Complete the login in your browser:\n\n    {}\n", url["AuthURL"].as_str().unwrap_or_default());
+    let rendered =
+        format!("Complete the login in your browser:\n\n    {}\n", url["AuthURL"].as_str().unwrap_or_default());
     let mut out = std::io::stdout().lock();
-    out.write_all(shown.as_bytes()).and_then(|()| out.flush()).map_err(|error| Failure::new(error.to_string()))?;
+    out.write_all(rendered.as_bytes()).and_then(|()| out.flush()).map_err(|error| Failure::new(error.to_string()))?;
     drop(out);
-    let back = timeout(PATIENCE, come_back(&listener)).await;
+    let back = timeout(LOGIN_TIMEOUT, wait_for_callback(&listener)).await;
     let query = back.map_err(|_| Failure::new("Nobody has logged in for 10 minutes"))?;
     if let Some(error) = field(&query, "error") {
         let more = field(&query, "error_description").unwrap_or_default();
@@ -129,7 +134,7 @@ async fn by_browser(client: &Client, parsed: &Parsed, method: &str, meta: &Json)
 }
 
 /// The query that the browser comes back with. Other requests are told that there is nothing.
-async fn come_back(listener: &TcpListener) -> String {
+async fn wait_for_callback(listener: &TcpListener) -> String {
     loop {
         let Ok((mut stream, _)) = listener.accept().await else { continue };
         let mut head = Vec::new();
@@ -147,13 +152,13 @@ async fn come_back(listener: &TcpListener) -> String {
             Some(_) => ("200 OK", "You may close this window: the command goes on."),
             None => ("404 Not Found", "There is nothing here."),
         };
-        let answer = format!(
+        let response = format!(
             "HTTP/1.1 {status}\r\nContent-Type: text/plain; charset=utf-8\r\nX-Content-Type-Options: nosniff\r\n\
              Content-Length: {}\r\nConnection: close\r\n\r\n{text}",
             text.len()
         );
         // Whether the browser shows it or not, the login goes on.
-        let _ = stream.write_all(answer.as_bytes()).await;
+        let _ = stream.write_all(response.as_bytes()).await;
         if let Some(query) = query {
             return query;
         }

@@ -4,7 +4,7 @@ use client::Client;
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
-use super::flags::{Flag, Parsed, Takes};
+use super::flags::{Flag, Parsed, ValueKind};
 
 /// Check that marks a node in maintenance.
 const NODE_CHECK: &str = "_node_maintenance";
@@ -19,10 +19,10 @@ pub const COMMAND: Command = Command {
     about: "Removes the node, or one of its services, from DNS and health results, and adds it again. Without \
             -enable or -disable, it lists what is in maintenance mode.",
     flags: &[
-        Flag::new("disable", Takes::Bool, "Disable maintenance mode."),
-        Flag::new("enable", Takes::Bool, "Enable maintenance mode."),
-        Flag::new("reason", Takes::Text("string"), "Reason to display, with -enable."),
-        Flag::new("service", Takes::Text("string"), "ID of a service on this agent, instead of the whole node."),
+        Flag::new("disable", ValueKind::Bool, "Disable maintenance mode."),
+        Flag::new("enable", ValueKind::Bool, "Enable maintenance mode."),
+        Flag::new("reason", ValueKind::Text("string"), "Reason to display, with -enable."),
+        Flag::new("service", ValueKind::Text("string"), "ID of a service on this agent, instead of the whole node."),
     ],
     shared: Shared::Http,
     run: Run::Once(run),

@@ -7,7 +7,7 @@ use regex::Regex;
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
-use super::flags::{Flag, Parsed, Takes};
+use super::flags::{Flag, Parsed, ValueKind};
 use super::output::table;
 
 /// Exit code where no member matches.
@@ -20,10 +20,10 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Lists the members of the agent's gossip pool.",
     flags: &[
-        Flag::new("detailed", Takes::Bool, "Show all tags."),
-        Flag::new("segment", Takes::Text("string"), "Accepted for compatibility. There are no network segments."),
-        Flag::new("status", Takes::Text("string"), "Regular expression for the status."),
-        Flag::new("wan", Takes::Bool, "List the members of the WAN pool."),
+        Flag::new("detailed", ValueKind::Bool, "Show all tags."),
+        Flag::new("segment", ValueKind::Text("string"), "Accepted for compatibility. There are no network segments."),
+        Flag::new("status", ValueKind::Text("string"), "Regular expression for the status."),
+        Flag::new("wan", ValueKind::Bool, "List the members of the WAN pool."),
     ],
     shared: Shared::Http,
     run: Run::Once(run),

@@ -2,7 +2,7 @@
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
-use super::flags::{Flag, Parsed, Takes};
+use super::flags::{Flag, Parsed, ValueKind};
 
 /// The row of `join`.
 pub const JOIN: Command = Command {
@@ -10,7 +10,7 @@ pub const JOIN: Command = Command {
     synopsis: "Tell Consul agent to join cluster",
     usage: "[options] address ...",
     about: "Joins the agent to a cluster through the address of any member.",
-    flags: &[Flag::new("wan", Takes::Bool, "Join the WAN pool, which connects the servers of all datacenters.")],
+    flags: &[Flag::new("wan", ValueKind::Bool, "Join the WAN pool, which connects the servers of all datacenters.")],
     shared: Shared::Http,
     run: Run::Once(join),
 };
@@ -32,18 +32,18 @@ pub const FORCE_LEAVE: Command = Command {
     synopsis: "Forces a member of the cluster to enter the \"left\" state",
     usage: "[options] name",
     about: "Marks a failed member as left. If the member is alive, it rejoins automatically.",
-    flags: &[Flag::new("prune", Takes::Bool, "Remove the member from the list of members.")],
+    flags: &[Flag::new("prune", ValueKind::Bool, "Remove the member from the list of members.")],
     shared: Shared::Http,
     run: Run::Once(force_leave),
 };
 
 fn join(parsed: &Parsed) -> Outcome {
     if parsed.args.is_empty() {
-        return Err(Failure::misuse("At least one address to join must be specified."));
+        return Err(Failure::usage_error("At least one address to join must be specified."));
     }
     // They would be taken for addresses, and shown.
     if parsed.args.iter().any(|word| word.starts_with('-')) {
-        return Err(Failure::misuse("Flags must stand before the addresses."));
+        return Err(Failure::usage_error("Flags must stand before the addresses."));
     }
     with_agent(parsed, async |client| {
         let (mut joined, mut err) = (0, String::new());
@@ -62,7 +62,10 @@ fn join(parsed: &Parsed) -> Outcome {
 
 fn leave(parsed: &Parsed) -> Outcome {
     if !parsed.args.is_empty() {
-        return Err(Failure::misuse(format!("Error found unexpected args: [{}]", super::input::surplus(&parsed.args))));
+        return Err(Failure::usage_error(format!(
+            "Error found unexpected args: [{}]",
+            super::input::surplus(&parsed.args)
+        )));
     }
     with_agent(parsed, async |client| {
         let left = client.leave().await;
@@ -73,7 +76,7 @@ fn leave(parsed: &Parsed) -> Outcome {
 
 fn force_leave(parsed: &Parsed) -> Outcome {
     let [node] = parsed.args.as_slice() else {
-        return Err(Failure::misuse("A single node name must be specified to force leave."));
+        return Err(Failure::usage_error("A single node name must be specified to force leave."));
     };
     with_agent(parsed, async |client| {
         let left = client.force_leave(node, parsed.is_set("prune")).await;

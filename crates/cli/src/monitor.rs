@@ -7,7 +7,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
-use super::flags::{Flag, Parsed, Takes};
+use super::flags::{Flag, Parsed, ValueKind};
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -17,10 +17,10 @@ pub const COMMAND: Command = Command {
     about: "Streams the log of a running agent until you interrupt it or the agent exits. The level can be lower \
             than that of the agent's own log.",
     flags: &[
-        Flag::new("log-json", Takes::Bool, "Print JSON."),
+        Flag::new("log-json", ValueKind::Bool, "Print JSON."),
         Flag::new(
             "log-level",
-            Takes::Text("string"),
+            ValueKind::Text("string"),
             "Minimum level: trace, debug, info, warn or err. Defaults to info.",
         ),
     ],

@@ -6,12 +6,12 @@ use serde_json::json;
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::{query_options, with_agent};
-use super::flags::{Flag, Parsed, Takes};
+use super::flags::{Flag, Parsed, ValueKind};
 use super::output::table;
 
-const NAME: Flag = Flag::new("name", Takes::Text("string"), "Name of the other cluster (required).");
-const META: Flag = Flag::new("meta", Takes::Text("key=value"), "Metadata of the peering. May be repeated.");
-const FORMAT: Flag = Flag::new("format", Takes::Text("string"), "Output format: pretty (default) or json.");
+const NAME: Flag = Flag::new("name", ValueKind::Text("string"), "Name of the other cluster (required).");
+const META: Flag = Flag::new("meta", ValueKind::Text("key=value"), "Metadata of the peering. May be repeated.");
+const FORMAT: Flag = Flag::new("format", ValueKind::Text("string"), "Output format: pretty (default) or json.");
 
 /// The row of the group.
 pub const COMMAND: Command = Command {
@@ -44,7 +44,7 @@ pub const GENERATE_TOKEN: Command = row(
         NAME,
         Flag::new(
             "server-external-addresses",
-            Takes::Text("addresses"),
+            ValueKind::Text("addresses"),
             "Addresses for the other cluster, as host:port separated by commas, instead of those of the servers.",
         ),
         META,
@@ -58,7 +58,7 @@ pub const ESTABLISH: Command = row(
     "Establish a peering connection",
     &[
         NAME,
-        Flag::new("peering-token", Takes::Text("string"), "Token that the other cluster has generated (required)."),
+        Flag::new("peering-token", ValueKind::Text("string"), "Token that the other cluster has generated (required)."),
         META,
     ],
     establish,
@@ -105,12 +105,13 @@ fn generate_token(parsed: &Parsed) -> Outcome {
     let addresses: Vec<&str> = addresses.unwrap_or_default();
     let body = json!({"PeerName": name, "Meta": meta(parsed)?, "ServerExternalAddresses": addresses});
     with_agent(parsed, async |client| {
-        let made = client.write_document(Method::Post, &["peering", "token"], &datacenter(parsed), &body).await;
-        let made = made.map_err(|error| Failure::new(format!("Error generating peering token for {name}: {error}")))?;
+        let created = client.write_document(Method::Post, &["peering", "token"], &datacenter(parsed), &body).await;
+        let created =
+            created.map_err(|error| Failure::new(format!("Error generating peering token for {name}: {error}")))?;
         if is_json {
-            return Ok(Report::line(made.to_string()));
+            return Ok(Report::line(created.to_string()));
         }
-        Ok(Report::line(made["PeeringToken"].as_str().unwrap_or_default()))
+        Ok(Report::line(created["PeeringToken"].as_str().unwrap_or_default()))
     })
 }
 
@@ -148,7 +149,7 @@ fn print_peering(parsed: &Parsed, print: impl Fn(&Json) -> String) -> Outcome {
 
 fn read(parsed: &Parsed) -> Outcome {
     let is_json = wants_json(parsed)?;
-    print_peering(parsed, |peering| if is_json { peering.to_string() } else { shown(peering) })
+    print_peering(parsed, |peering| if is_json { peering.to_string() } else { describe(peering) })
 }
 
 fn exported_services(parsed: &Parsed) -> Outcome {
@@ -203,7 +204,7 @@ fn list_row(peering: &Json) -> Vec<String> {
     ]
 }
 
-fn shown(peering: &Json) -> String {
+fn describe(peering: &Json) -> String {
     let mut lines = vec![
         format!("Name:         {}", text(peering, "Name")),
         format!("ID:           {}", text(peering, "ID")),
@@ -250,11 +251,11 @@ mod tests {
             "CreateIndex": 7, "ModifyIndex": 9,
         });
         assert_eq!(list_row(&peering), ["west", "ACTIVE", "2", "0", "env=test"]);
-        let shown = shown(&peering);
+        let rendered = describe(&peering);
         for line in
             ["    env=test", "Peer CA Pems:          1", "    10.0.0.1:8503", "Imported Services: 2", "Modify Index: 9"]
         {
-            assert!(shown.lines().any(|shown| shown == line), "{line}: {shown}");
+            assert!(rendered.lines().any(|rendered| rendered == line), "{line}: {rendered}");
         }
     }
 }

@@ -5,7 +5,7 @@ use model::Coordinate;
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::{query_options, with_agent};
-use super::flags::{Flag, Parsed, Takes};
+use super::flags::{Flag, Parsed, ValueKind};
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -14,7 +14,7 @@ pub const COMMAND: Command = Command {
     usage: "[options] node1 [node2]",
     about: "Estimates the round-trip time between two nodes from their network coordinates. The second node \
             defaults to the agent's own. With -wan, the nodes are servers of any datacenter, as NAME.DATACENTER.",
-    flags: &[Flag::new("wan", Takes::Bool, "Measure between servers, including those of other datacenters.")],
+    flags: &[Flag::new("wan", ValueKind::Bool, "Measure between servers, including those of other datacenters.")],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };
@@ -23,7 +23,7 @@ fn run(parsed: &Parsed) -> Outcome {
     let (from, to) = match parsed.args.as_slice() {
         [from] => (from.clone(), None),
         [from, to] => (from.clone(), Some(to.clone())),
-        _ => return Err(Failure::misuse("One or two node names must be specified")),
+        _ => return Err(Failure::usage_error("One or two node names must be specified")),
     };
     let wan = parsed.is_set("wan");
     let names = std::iter::once(&from).chain(&to);

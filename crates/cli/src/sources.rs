@@ -19,10 +19,10 @@ pub struct ConfigFiles {
 }
 
 impl ConfigFiles {
-    /// Adds a file that is not on disk, if `folder` was read and is its folder.
+    /// Adds a file that is not on disk, if `dir` was read and is its folder.
     #[must_use]
-    pub fn with_file(mut self, folder: &str, file: Option<&Source>) -> Self {
-        if let Some(file) = file.filter(|file| Path::new(&file.name).parent() == Some(Path::new(folder))) {
+    pub fn with_file(mut self, dir: &str, file: Option<&Source>) -> Self {
+        if let Some(file) = file.filter(|file| Path::new(&file.name).parent() == Some(Path::new(dir))) {
             self.sources.retain(|source| Path::new(&source.name) != Path::new(&file.name));
             self.sources.push(file.clone());
             self.sources.sort_by(|one, other| Path::new(&one.name).cmp(Path::new(&other.name)));

@@ -4,7 +4,7 @@ use config::Inputs;
 
 use super::agent::config_format;
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
-use super::flags::{Flag, Parsed, Takes};
+use super::flags::{Flag, Parsed, ValueKind};
 use super::sources::{check_data_dir, host, read};
 
 /// The row.
@@ -17,10 +17,10 @@ pub const COMMAND: Command = Command {
     flags: &[
         Flag::new(
             "config-format",
-            Takes::Text("string"),
+            ValueKind::Text("string"),
             "Format of all files: hcl or json. Defaults to their extensions.",
         ),
-        Flag::new("quiet", Takes::Bool, "Print nothing if the configuration is valid."),
+        Flag::new("quiet", ValueKind::Bool, "Print nothing if the configuration is valid."),
     ],
     shared: Shared::None,
     run: Run::Once(run),

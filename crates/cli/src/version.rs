@@ -4,7 +4,7 @@ use model::version::{BUILD_DATE, CONCORD_VERSION, CONSUL_API_VERSION};
 use serde_json::json;
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
-use super::flags::{Flag, Parsed, Takes};
+use super::flags::{Flag, Parsed, ValueKind};
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -12,7 +12,7 @@ pub const COMMAND: Command = Command {
     synopsis: "Prints the version",
     usage: "[options]",
     about: "Prints the version of the Consul API, the version of Concord, and the supported protocol versions.",
-    flags: &[Flag::new("format", Takes::Text("string"), "Output format: pretty (default) or json.")],
+    flags: &[Flag::new("format", ValueKind::Text("string"), "Output format: pretty (default) or json.")],
     shared: Shared::None,
     run: Run::Once(run),
 };

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
-use super::flags::{Flag, Parsed, Takes};
+use super::flags::{Flag, Parsed, ValueKind};
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -17,16 +17,16 @@ pub const COMMAND: Command = Command {
     about: "Watches a query and runs a child process for each change, with the new result as JSON on stdin and \
             its index in CONSUL_INDEX. Without a child process, it prints the result once.",
     flags: &[
-        Flag::new("filter", Takes::Text("string"), "Filter expression for results."),
-        Flag::new("key", Takes::Text("string"), "Key to watch, for type key."),
-        Flag::new("name", Takes::Text("string"), "Name of events, for type event."),
-        Flag::new("passingonly", Takes::Text("[true|false]"), "Only passing instances, for type service."),
-        Flag::new("prefix", Takes::Text("string"), "Prefix of keys, for type keyprefix."),
-        Flag::new("service", Takes::Text("string"), "Service, for types service and checks."),
-        Flag::new("shell", Takes::Bool, "Run the child in a shell (default)."),
-        Flag::new("state", Takes::Text("string"), "State of checks, for type checks."),
-        Flag::new("tag", Takes::Text("value"), "Tag of instances, for type service. May be repeated."),
-        Flag::new("type", Takes::Text("string"), "key, keyprefix, services, nodes, service, checks or event."),
+        Flag::new("filter", ValueKind::Text("string"), "Filter expression for results."),
+        Flag::new("key", ValueKind::Text("string"), "Key to watch, for type key."),
+        Flag::new("name", ValueKind::Text("string"), "Name of events, for type event."),
+        Flag::new("passingonly", ValueKind::Text("[true|false]"), "Only passing instances, for type service."),
+        Flag::new("prefix", ValueKind::Text("string"), "Prefix of keys, for type keyprefix."),
+        Flag::new("service", ValueKind::Text("string"), "Service, for types service and checks."),
+        Flag::new("shell", ValueKind::Bool, "Run the child in a shell (default)."),
+        Flag::new("state", ValueKind::Text("string"), "State of checks, for type checks."),
+        Flag::new("tag", ValueKind::Text("value"), "Tag of instances, for type service. May be repeated."),
+        Flag::new("type", ValueKind::Text("string"), "key, keyprefix, services, nodes, service, checks or event."),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
@@ -67,7 +67,7 @@ fn run(parsed: &Parsed) -> Outcome {
 fn watch_of(parsed: &Parsed) -> Result<Watch, Failure> {
     let kind = parsed.value("type").unwrap_or_default();
     if kind.is_empty() {
-        return Err(Failure::misuse("Watch type must be specified"));
+        return Err(Failure::usage_error("Watch type must be specified"));
     }
     let mut parameters: Map<String, Value> = Map::new();
     for name in ["type", "key", "prefix", "service", "state", "name", "datacenter", "filter"] {

@@ -7,7 +7,7 @@ use model::{AgentMember, HealthCheck, Json};
 
 use crate::error::Error;
 use crate::query::{QueryOptions, Target};
-use crate::transport::{Client, Method, answer};
+use crate::transport::{Client, Method, decode_response};
 
 /// User event to send. Empty filters match all agents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl Client {
         let to = to.optional("node", &event.node).optional("service", &event.service).optional("tag", &event.tag);
         let path = to.text();
         let reply = self.send(Method::Put, &path, event.payload.clone()).await?.ok()?;
-        let fired: Json = answer(&path, &reply)?.rows;
+        let fired: Json = decode_response(&path, &reply)?.rows;
         Ok(fired["ID"].as_str().unwrap_or_default().to_owned())
     }
 

@@ -43,7 +43,7 @@ pub struct CheckTls {
     settings: TlsSettings,
     proxies: &'static Proxies,
     /// TLS configurations by certificate verification and by HTTP/2 support.
-    made: Mutex<[[Option<Arc<ClientConfig>>; 2]; 2]>,
+    configs: Mutex<[[Option<Arc<ClientConfig>>; 2]; 2]>,
 }
 
 impl CheckTls {
@@ -56,19 +56,19 @@ impl CheckTls {
     /// Creates the settings with these proxies instead of those in the environment.
     #[must_use]
     pub fn with_proxies(settings: TlsSettings, proxies: &'static Proxies) -> Self {
-        Self { settings, proxies, made: Mutex::default() }
+        Self { settings, proxies, configs: Mutex::default() }
     }
 
     fn config(&self, skip_verify: bool, h2: bool) -> Result<Arc<ClientConfig>, String> {
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = &mut made[usize::from(skip_verify)][usize::from(h2)];
-        if let Some(config) = place {
+        let mut configs = self.configs.lock().unwrap_or_else(PoisonError::into_inner);
+        let slot = &mut configs[usize::from(skip_verify)][usize::from(h2)];
+        if let Some(config) = slot {
             return Ok(Arc::clone(config));
         }
         let settings = TlsSettings { skip_verify, ..self.settings.clone() };
         let protocols: &[&str] = if h2 { &["h2"] } else { &[] };
         let config = settings.client_config(protocols).map_err(|error| error.to_string())?;
-        Ok(Arc::clone(place.insert(config)))
+        Ok(Arc::clone(slot.insert(config)))
     }
 
     /// Connects to a host, with TLS if `choice` is set.

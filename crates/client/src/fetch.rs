@@ -101,7 +101,7 @@ pub async fn json(url: &str, ca: &str, credential: Credential<'_>, sent: Sent) -
 /// The message contains the URL and the server's explanation, but never the contents of the request.
 pub async fn text(url: &str, ca: &str, credential: Credential<'_>, sent: Sent) -> Result<String, String> {
     let verb = if matches!(sent, Sent::Nothing) { "Get" } else { "Post" };
-    let wrong = |why: String| format!("{verb} {url:?}: {why}");
+    let wrong = |reason: String| format!("{verb} {url:?}: {reason}");
     let authorities = if ca.is_empty() { Authorities::System } else { Authorities::Pem(ca) };
     let (status, _, body) = exchange(url, authorities, credential, sent, BODY_BYTES_MAX).await.map_err(wrong)?;
     if !(200..300).contains(&status) {
@@ -163,8 +163,8 @@ pub async fn exchange(
             tracing::trace!(target: "agent::acl", %error, "connection to an issuer failed");
         }
     }));
-    let answer = sender.send_request(request).await.map_err(|error| error.to_string())?;
-    let (head, body) = answer.into_parts();
+    let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
+    let (head, body) = response.into_parts();
     let body = Limited::new(body, bytes_max).collect().await;
     let body = body.map_err(|error| format!("cannot read the response (at most {bytes_max} bytes): {error}"))?;
     Ok((head.status.as_u16(), head.headers, body.to_bytes()))

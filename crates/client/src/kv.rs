@@ -5,7 +5,7 @@ use model::{Key, KvEntry, SessionId};
 
 use crate::error::Error;
 use crate::query::{Answer, QueryOptions, Target};
-use crate::transport::{Client, Method, answer};
+use crate::transport::{Client, Method, decode_response};
 
 /// Condition for writing a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -148,7 +148,7 @@ impl Client {
             reply.status = 200;
             reply.body = Bytes::from_static(b"[]");
         }
-        let found: Answer<Option<Vec<T>>> = answer(&path, &reply.ok()?)?;
+        let found: Answer<Option<Vec<T>>> = decode_response(&path, &reply.ok()?)?;
         Ok(found.or_empty())
     }
 }

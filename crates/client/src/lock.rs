@@ -147,7 +147,7 @@ impl Contender {
     /// been acquired.
     pub async fn acquire(&self) -> Result<(), LockError> {
         tokio::select! {
-            held = async { if self.is_semaphore() { self.acquire_place().await } else { self.acquire_lock().await } } => held,
+            held = async { if self.is_semaphore() { self.acquire_slot().await } else { self.acquire_lock().await } } => held,
             () = self.renew() => Err(LockError::SessionLost),
         }
     }
@@ -202,7 +202,7 @@ impl Contender {
         }
     }
 
-    async fn acquire_place(&self) -> Result<(), LockError> {
+    async fn acquire_slot(&self) -> Result<(), LockError> {
         self.contenders(0, false).await?;
         let condition = Condition::Acquire(self.session.clone());
         if !self.client.kv_put(&self.own_key(), "", &self.put_options(condition)).await? {
@@ -275,7 +275,7 @@ impl Contender {
 
     /// Releases the lock and destroys the session.
     pub async fn release(&self) -> Result<(), LockError> {
-        let given_up = if self.is_semaphore() { self.give_up_place().await } else { self.give_up_lock().await };
+        let given_up = if self.is_semaphore() { self.release_slot().await } else { self.give_up_lock().await };
         // Destroy the session in any case, because other contenders wait for it.
         self.client.session_destroy(&self.session, &self.options.datacenter).await?;
         given_up
@@ -287,7 +287,7 @@ impl Contender {
         Ok(())
     }
 
-    async fn give_up_place(&self) -> Result<(), LockError> {
+    async fn release_slot(&self) -> Result<(), LockError> {
         loop {
             let (mut holders, modified, _) = self.contenders(0, false).await?;
             let was_held = holders.holders.remove(self.session.as_str()).is_some();

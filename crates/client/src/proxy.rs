@@ -124,7 +124,7 @@ fn secret(text: &str) -> Result<HeaderValue, String> {
 pub struct Proxies {
     http: Option<Result<Proxy, String>>,
     https: Option<Result<Proxy, String>>,
-    exempt: Vec<Exempt>,
+    exempt: Vec<NoProxyRule>,
 }
 
 impl Proxies {
@@ -146,7 +146,7 @@ impl Proxies {
         Self {
             http: either("HTTP_PROXY").filter(|_| !is_cgi).map(|text| Proxy::parse(&text)),
             https: either("HTTPS_PROXY").map(|text| Proxy::parse(&text)),
-            exempt: either("NO_PROXY").unwrap_or_default().split(',').filter_map(Exempt::parse).collect(),
+            exempt: either("NO_PROXY").unwrap_or_default().split(',').filter_map(NoProxyRule::parse).collect(),
         }
     }
 
@@ -168,7 +168,7 @@ impl Proxies {
 
 /// Entry of `NO_PROXY`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Exempt {
+enum NoProxyRule {
     All,
     Network(IpAddr, u32),
     Ip(IpAddr, Option<u16>),
@@ -176,7 +176,7 @@ enum Exempt {
     Domain(String, bool, Option<u16>),
 }
 
-impl Exempt {
+impl NoProxyRule {
     fn parse(entry: &str) -> Option<Self> {
         let entry = entry.trim().to_ascii_lowercase();
         if entry == "*" {
@@ -291,7 +291,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_tunnel_is_open_or_refused() {
-        for (answer, wanted) in [
+        for (response, wanted) in [
             ("HTTP/1.1 200 Connection established\r\nVia: x\r\n\r\nhello", Ok(())),
             (
                 "HTTP/1.1 407 Proxy Authentication Required\r\n\r\n",
@@ -299,7 +299,7 @@ mod tests {
             ),
         ] {
             let (mut ours, mut theirs) = tokio::io::duplex(4096);
-            theirs.write_all(answer.as_bytes()).await.unwrap();
+            theirs.write_all(response.as_bytes()).await.unwrap();
             let proxy = Proxy::parse("u:p@proxy").unwrap();
             assert_eq!(proxy.tunnel(&mut ours, "fd12::1", 443).await, wanted);
             drop(ours);

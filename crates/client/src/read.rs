@@ -4,7 +4,7 @@ use model::Json;
 
 use crate::error::Error;
 use crate::query::{Answer, QueryOptions, Target};
-use crate::transport::{Client, answer};
+use crate::transport::{Client, decode_response};
 
 /// Status of a response for a missing object.
 const NOT_FOUND: u16 = 404;
@@ -21,14 +21,14 @@ impl Client {
         let target = Target::new(path);
         let target = if name.is_empty() { target } else { target.below(name.as_bytes()) };
         let target = pairs.iter().fold(target, |target, (key, value)| target.pair(key, value));
-        let shown = target.text();
+        let rendered = target.text();
         let mut reply = self.get(target, options).await?;
         if reply.status == NOT_FOUND {
             reply.body = bytes::Bytes::from_static(b"null");
         } else {
             reply = reply.ok()?;
         }
-        let found: Answer<Option<Json>> = answer(&shown, &reply)?;
+        let found: Answer<Option<Json>> = decode_response(&rendered, &reply)?;
         Ok(found)
     }
 }

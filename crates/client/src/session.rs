@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::query::{Answer, QueryOptions, Target};
-use crate::transport::{Client, Method, answer};
+use crate::transport::{Client, Method, decode_response};
 
 /// Options of a session. By default, it belongs to the agent's own node, has no TTL, and has a lock delay of 15
 /// seconds.
@@ -45,7 +45,7 @@ impl Client {
     pub async fn session_create(&self, session: &SessionRequest, datacenter: &str) -> Result<SessionId, Error> {
         let to = target("create").optional("dc", datacenter);
         let body = serde_json::to_vec(session).unwrap_or_default();
-        let created: Answer<Created> = answer(&to.text(), &self.put(&to, body).await?)?;
+        let created: Answer<Created> = decode_response(&to.text(), &self.put(&to, body).await?)?;
         Ok(created.rows.id)
     }
 
@@ -62,7 +62,7 @@ impl Client {
         if reply.status == 404 {
             return Ok(None);
         }
-        let renewed: Answer<Vec<Session>> = answer(&to.text(), &reply.ok()?)?;
+        let renewed: Answer<Vec<Session>> = decode_response(&to.text(), &reply.ok()?)?;
         Ok(renewed.rows.into_iter().next())
     }
 

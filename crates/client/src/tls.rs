@@ -105,18 +105,18 @@ pub fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
 ///
 /// # Errors
 /// If a file cannot be read, or there are no certificates.
-pub fn read_authorities(file: Option<&Path>, folder: Option<&Path>) -> Result<Authorities, TlsError> {
+pub fn read_authorities(file: Option<&Path>, dir: Option<&Path>) -> Result<Authorities, TlsError> {
     let mut paths: Vec<PathBuf> = file.into_iter().map(Path::to_owned).collect();
-    if let Some(folder) = folder {
-        let entries = std::fs::read_dir(folder).map_err(|error| unreadable(folder, &error))?;
+    if let Some(dir) = dir {
+        let entries = std::fs::read_dir(dir).map_err(|error| unreadable(dir, &error))?;
         for entry in entries {
-            let path = entry.map_err(|error| unreadable(folder, &error))?.path();
+            let path = entry.map_err(|error| unreadable(dir, &error))?.path();
             if path.is_file() {
                 paths.push(path);
             }
         }
         if paths.len() > CA_FILES_MAX {
-            return Err(TlsError::Refused(format!("more than {CA_FILES_MAX} files in {}", folder.display())));
+            return Err(TlsError::Refused(format!("more than {CA_FILES_MAX} files in {}", dir.display())));
         }
         paths.sort();
     }
@@ -127,8 +127,8 @@ pub fn read_authorities(file: Option<&Path>, folder: Option<&Path>) -> Result<Au
         }
     }
     if found.is_empty() {
-        let folder = folder.map(|folder| folder.display().to_string()).unwrap_or_default();
-        return Err(TlsError::Empty { path: folder, what: "certificate of an authority" });
+        let dir = dir.map(|dir| dir.display().to_string()).unwrap_or_default();
+        return Err(TlsError::Empty { path: dir, what: "certificate of an authority" });
     }
     Ok(found)
 }
@@ -155,8 +155,8 @@ impl TlsSettings {
         let trust = match (self.skip_verify, &self.ca_file, &self.ca_path) {
             (true, ..) => ServerTrust::any(provider),
             (false, None, None) => ServerTrust::new(provider, system_authorities(), Names::OfHost),
-            (false, file, folder) => {
-                ServerTrust::new(provider, read_authorities(file.as_deref(), folder.as_deref())?, Names::OfHost)
+            (false, file, dir) => {
+                ServerTrust::new(provider, read_authorities(file.as_deref(), dir.as_deref())?, Names::OfHost)
             }
         };
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(trust));

@@ -265,7 +265,7 @@ impl Client {
     ) -> Result<Answer<T>, Error> {
         let path = target.text();
         let reply = self.get(target, options).await?.ok()?;
-        answer(&path, &reply)
+        decode_response(&path, &reply)
     }
 
     pub(crate) async fn put(&self, target: &Target, body: impl Into<Bytes>) -> Result<Reply, Error> {
@@ -275,7 +275,7 @@ impl Client {
     /// Sends a write that returns `true` or `false`.
     pub(crate) async fn change(&self, method: Method, target: &Target, body: impl Into<Bytes>) -> Result<bool, Error> {
         let path = target.text();
-        Ok(answer(&path, &self.send(method, &path, body).await?.ok()?)?.rows)
+        Ok(decode_response(&path, &self.send(method, &path, body).await?.ok()?)?.rows)
     }
 
     async fn send_within(&self, limit: Duration, method: Method, path: &str, body: Bytes) -> Result<Reply, Error> {
@@ -333,7 +333,7 @@ impl Client {
 }
 
 /// Decodes the contents of a response. `null` is decoded as an empty value if the type supports it.
-pub(crate) fn answer<T: DeserializeOwned>(path: &str, reply: &Reply) -> Result<Answer<T>, Error> {
+pub(crate) fn decode_response<T: DeserializeOwned>(path: &str, reply: &Reply) -> Result<Answer<T>, Error> {
     let rows = serde_json::from_slice(&reply.body)
         .map_err(|error| Error::Decode { url: path.to_owned(), cause: error.to_string() })?;
     Ok(Answer {

@@ -11,20 +11,20 @@ use tokio::net::{TcpListener, TcpStream};
 /// Headers and bodies of the received requests.
 type Seen = Arc<Mutex<Vec<String>>>;
 
-/// Responds to each request with the next of `answers`; `None` closes the connection without a response.
-async fn serve(answers: Vec<Option<String>>) -> (Client, Seen) {
+/// Responds to each request with the next of `responses`; `None` closes the connection without a response.
+async fn serve(responses: Vec<Option<String>>) -> (Client, Seen) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let seen = Seen::default();
     let record = seen.clone();
     tokio::spawn(async move {
-        let mut answers = answers.into_iter();
+        let mut responses = responses.into_iter();
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
             while let Some(request) = read_request(&mut stream).await {
                 record.lock().unwrap().push(request);
-                match answers.next() {
-                    Some(Some(answer)) => stream.write_all(answer.as_bytes()).await.unwrap(),
+                match responses.next() {
+                    Some(Some(response)) => stream.write_all(response.as_bytes()).await.unwrap(),
                     Some(None) => break,
                     None => std::future::pending().await,
                 }

@@ -41,8 +41,8 @@ pub(crate) fn read(reader: &mut Reader<'_>) -> Option<AuditSink> {
     }
     match sink(&given) {
         Ok(sink) => Some(sink),
-        Err(why) => {
-            reader.refuse("audit.sink", &format!("audit.sink: {why}"));
+        Err(reason) => {
+            reader.refuse("audit.sink", &format!("audit.sink: {reason}"));
             None
         }
     }

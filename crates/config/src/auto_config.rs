@@ -109,10 +109,12 @@ pub(crate) fn auto_config(reader: &mut Reader<'_>) -> AutoConfigSettings {
 
 /// Validates the settings, with Consul's error messages.
 pub(crate) fn check(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<String>) {
-    for (key, shown) in [("auto_encrypt.ip_san", "AutoEncrypt.IPSAN"), ("auto_config.ip_sans", "auto_config.ip_sans")] {
+    for (key, display_name) in
+        [("auto_encrypt.ip_san", "AutoEncrypt.IPSAN"), ("auto_config.ip_sans", "auto_config.ip_sans")]
+    {
         let texts = reader.text_list(key);
         let wrong = texts.iter().filter(|text| text.parse::<IpAddr>().is_err());
-        warnings.extend(wrong.map(|text| format!("Cannot parse ip {text:?} from {shown}")));
+        warnings.extend(wrong.map(|text| format!("Cannot parse ip {text:?} from {display_name}")));
     }
     match config.server {
         true => check_server(reader, config, warnings),
@@ -180,7 +182,7 @@ fn check_client(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Str
 }
 
 /// The authorizer as `/v1/agent/self` shows it.
-pub(crate) fn shown_authorizer(config: &Config) -> Value {
+pub(crate) fn authorizer_json(config: &Config) -> Value {
     let authorizer = config.auto_config.authorizer.as_ref();
     let mut method = json!({
         "BoundAudiences": null, "BoundIssuer": "", "ClaimMappings": null,

@@ -17,20 +17,23 @@ pub(crate) struct Diagnostics {
 }
 
 /// Turns one definition, or a list of them, into a list of registrations.
-pub(crate) fn definitions(fields: &[Field], value: &Value, shown: &str, notes: &mut Diagnostics) -> Value {
+pub(crate) fn definitions(fields: &[Field], value: &Value, display_name: &str, notes: &mut Diagnostics) -> Value {
     let Some(found) = objects(value) else {
-        notes.wrong.push((shown.to_owned(), format!("'{shown}' expected a map, got '{}'", type_name(value))));
+        notes
+            .wrong
+            .push((display_name.to_owned(), format!("'{display_name}' expected a map, got '{}'", type_name(value))));
         return Value::Null;
     };
-    let path = |index: usize| if value.is_array() { format!("{shown}[{index}]") } else { shown.to_owned() };
+    let path =
+        |index: usize| if value.is_array() { format!("{display_name}[{index}]") } else { display_name.to_owned() };
     let all = found.iter().enumerate().map(|(index, object)| definition(fields, object, &path(index), notes));
     Value::Array(all.collect())
 }
 
-fn definition(fields: &[Field], object: &Map<String, Value>, shown: &str, notes: &mut Diagnostics) -> Value {
+fn definition(fields: &[Field], object: &Map<String, Value>, display_name: &str, notes: &mut Diagnostics) -> Value {
     let mut done = Map::new();
     for (key, value) in object {
-        let path = format!("{shown}.{key}");
+        let path = format!("{display_name}.{key}");
         let Some(field) = field_named(fields, key) else {
             let hint = closest(key, fields.iter().map(|field| field.name));
             let hint = hint.map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
@@ -39,7 +42,7 @@ fn definition(fields: &[Field], object: &Map<String, Value>, shown: &str, notes:
         };
         match (field.kind, value) {
             (_, Value::Null) => {}
-            (FieldKind::NoEffect(why), _) => notes.warnings.push(format!("{path:?} will have no effect: {why}")),
+            (FieldKind::NoEffect(reason), _) => notes.warnings.push(format!("{path:?} will have no effect: {reason}")),
             (FieldKind::Shell, Value::String(line)) => {
                 let shell = object.get("shell").and_then(Value::as_str).unwrap_or("/bin/sh");
                 done.insert(field.json.to_owned(), json!([shell, "-c", line]));
@@ -52,13 +55,13 @@ fn definition(fields: &[Field], object: &Map<String, Value>, shown: &str, notes:
     Value::Object(done)
 }
 
-fn converted(kind: FieldKind, value: &Value, shown: &str, notes: &mut Diagnostics) -> Value {
+fn converted(kind: FieldKind, value: &Value, display_name: &str, notes: &mut Diagnostics) -> Value {
     let mut refuse = |name: &str| {
         let got = type_name(value);
-        let has_several = shown.ends_with("check") && value.is_array();
+        let has_several = display_name.ends_with("check") && value.is_array();
         let fix = if has_several { "; write several checks as checks = [{...}, {...}]" } else { "" };
-        let text = format!("'{shown}' expected type '{name}', got unconvertible type '{got}'{fix}");
-        notes.wrong.push((shown.to_owned(), text));
+        let text = format!("'{display_name}' expected type '{name}', got unconvertible type '{got}'{fix}");
+        notes.wrong.push((display_name.to_owned(), text));
         Value::Null
     };
     match kind {
@@ -68,7 +71,9 @@ fn converted(kind: FieldKind, value: &Value, shown: &str, notes: &mut Diagnostic
         FieldKind::Duration => {
             let text = value.as_str().unwrap_or_default();
             if let Err(error) = parse_nanos(text) {
-                notes.wrong.push((shown.to_owned(), format!("{shown}: invalid duration: {text:?}: {error}")));
+                notes
+                    .wrong
+                    .push((display_name.to_owned(), format!("{display_name}: invalid duration: {text:?}: {error}")));
             }
             value.clone()
         }
@@ -80,25 +85,25 @@ fn converted(kind: FieldKind, value: &Value, shown: &str, notes: &mut Diagnostic
             let Some(found) = objects(value) else { return refuse("map") };
             let mut done = Map::new();
             for (key, item) in found.into_iter().flatten() {
-                done.insert(key.clone(), entry(kind, item, &format!("{shown}[{key}]"), notes));
+                done.insert(key.clone(), entry(kind, item, &format!("{display_name}[{key}]"), notes));
             }
             Value::Object(done)
         }
         FieldKind::One(fields) => match objects(value).as_deref() {
-            Some([object]) => definition(fields, object, shown, notes),
+            Some([object]) => definition(fields, object, display_name, notes),
             _ => refuse("map"),
         },
-        FieldKind::Many(fields) => definitions(fields, value, shown, notes),
+        FieldKind::Many(fields) => definitions(fields, value, display_name, notes),
         FieldKind::Shell => refuse("string"),
         FieldKind::Bool | FieldKind::Text | FieldKind::Free | FieldKind::NoEffect(_) => value.clone(),
     }
 }
 
 /// One entry of a map.
-fn entry(kind: FieldKind, value: &Value, shown: &str, notes: &mut Diagnostics) -> Value {
+fn entry(kind: FieldKind, value: &Value, display_name: &str, notes: &mut Diagnostics) -> Value {
     match kind {
-        FieldKind::TextListMap => converted(FieldKind::TextList, value, shown, notes),
-        FieldKind::ByName(fields) => converted(FieldKind::One(fields), value, shown, notes),
-        _ => converted(FieldKind::Text, value, shown, notes),
+        FieldKind::TextListMap => converted(FieldKind::TextList, value, display_name, notes),
+        FieldKind::ByName(fields) => converted(FieldKind::One(fields), value, display_name, notes),
+        _ => converted(FieldKind::Text, value, display_name, notes),
     }
 }

@@ -147,13 +147,13 @@ impl Reading {
         for field in fields {
             let found = given.iter().find(|(key, _)| field.is_called(&simple(key)));
             let value = found.and_then(|(_, value)| self.value(field.shape, value, &below(field.name)));
-            let shown = match (field.show, value) {
+            let rendered = match (field.show, value) {
                 (Show::Filled, value) => value.filter(|value| !is_left_out(field.shape, value)),
                 (Show::Given, value) => value,
                 (Show::Always, value) => Some(value.unwrap_or_else(|| zero(field.shape))),
                 (Show::Nullable, value) => Some(value.unwrap_or_default()),
             };
-            done.extend(shown.map(|value| (field.name.to_owned(), value)));
+            done.extend(rendered.map(|value| (field.name.to_owned(), value)));
         }
         let unknown = given.keys().filter(|key| {
             let simple = simple(key);
@@ -414,7 +414,7 @@ fn zero(shape: EntryShape) -> Value {
 mod tests {
     use super::*;
 
-    fn shown(text: &str) -> String {
+    fn normalize(text: &str) -> String {
         let parsed = parse_entry(text).expect("a test's own entry");
         serde_json::to_string(&parsed.entry.fields).expect("JSON")
     }
@@ -433,26 +433,26 @@ mod tests {
             r#"{"Protocol":"http","MeshGateway":{"Mode":"local"},"#,
             r#""Expose":{"Paths":[{"Path":"/a","LocalPathPort":3,"ParsedFromCheck":false}]}}"#
         );
-        assert_eq!(shown(json), expected);
-        assert_eq!(shown(hcl), expected);
+        assert_eq!(normalize(json), expected);
+        assert_eq!(normalize(hcl), expected);
     }
 
     #[test]
     fn empty_fields_are_shown_as_answers_do() {
         assert_eq!(
-            shown(r#"{"Kind":"proxy-defaults","Name":"global"}"#),
+            normalize(r#"{"Kind":"proxy-defaults","Name":"global"}"#),
             r#"{"Config":null,"MeshGateway":{},"Expose":{}}"#
         );
         assert_eq!(
-            shown(r#"{"Kind":"service-router","Name":"a","Routes":[{},{"Match":{"HTTP":{}}}]}"#),
+            normalize(r#"{"Kind":"service-router","Name":"a","Routes":[{},{"Match":{"HTTP":{}}}]}"#),
             r#"{"Routes":[{},{"Match":{"HTTP":{}}}]}"#
         );
         assert_eq!(
-            shown(r#"{"Kind":"ingress-gateway","Name":"a","Listeners":[{"Port":1,"Services":[{"Name":"x"}]}]}"#),
+            normalize(r#"{"Kind":"ingress-gateway","Name":"a","Listeners":[{"Port":1,"Services":[{"Name":"x"}]}]}"#),
             r#"{"TLS":{"Enabled":false},"Listeners":[{"Port":1,"Protocol":"","Services":[{"Name":"x","Hosts":null}]}]}"#
         );
         assert_eq!(
-            shown(r#"{"Kind":"service-resolver","Name":"a","connect_timeout":3}"#),
+            normalize(r#"{"Kind":"service-resolver","Name":"a","connect_timeout":3}"#),
             r#"{"ConnectTimeout":"3ns"}"#
         );
     }
@@ -474,10 +474,10 @@ mod tests {
             r#"{"RequestTimeout":"10s","LoadBalancer":{"Policy":"maglev","HashPolicies":"#,
             r#"[{"Field":"cookie","FieldValue":"x","CookieConfig":{"TTL":20000000}}]}}"#
         );
-        assert_eq!(shown(resolver), expected);
+        assert_eq!(normalize(resolver), expected);
         let limits = r#"{"Kind":"rate-limit","Name":"global","config":{"ReadRate":0.5}}"#;
         let expected = r#"{"config":{"ReadRate":0.5,"WriteRate":null,"priority":false,"excludeEndpoints":null}}"#;
-        assert_eq!(shown(limits), expected);
+        assert_eq!(normalize(limits), expected);
         let other = refused(r#"{"Kind":"exported-services","Name":"default","Partition":"other"}"#);
         assert!(other.contains("Consul Enterprise feature"), "{other}");
     }

@@ -87,9 +87,9 @@ impl Layer {
         let origin = Origin { source: Arc::from(format!("flag -{}", setting.flag)), line: None };
         match flag_value(setting.kind, text) {
             Ok(value) => layer.accept(setting, value, origin),
-            Err(why) => layer.refuse(
+            Err(reason) => layer.refuse(
                 Origin::default(),
-                format!("invalid value {text:?} for flag -{}: {why}", setting.flag),
+                format!("invalid value {text:?} for flag -{}: {reason}", setting.flag),
                 false,
             ),
         }
@@ -110,11 +110,11 @@ impl Layer {
             Value::Object(object) => object.is_empty(),
             Value::Null | Value::Number(_) => false,
         };
-        if let Support::NoEffect(why) = setting.support
+        if let Support::NoEffect(reason) = setting.support
             && !unchanged
             && !is_empty
         {
-            self.without_effect.push((setting.key, why));
+            self.without_effect.push((setting.key, reason));
         }
         self.entries.push(Entry { setting, value, origin });
     }
@@ -127,81 +127,81 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// `path` is the key in the schema, `shown` the path in the document (with the indexes of repeated blocks).
-    fn object(&mut self, object: &Map<String, Value>, path: &str, shown: &str) {
+    /// `path` is the key in the schema, `normalize` the path in the document (with the indexes of repeated blocks).
+    fn object(&mut self, object: &Map<String, Value>, path: &str, display_name: &str) {
         for (key, value) in object {
             let join = |path: &str| if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
-            let (path, shown) = (join(path), join(shown));
+            let (path, display_name) = (join(path), join(display_name));
             if value.is_null() {
                 continue;
             }
             if let Some(setting) = setting(&path) {
-                self.setting(setting, value, &shown);
+                self.setting(setting, value, &display_name);
             } else if let Some((row, setting)) = renamed(&path).and_then(|row| Some((row, setting(row.new)?))) {
-                self.setting(setting, &(row.convert)(value), &shown);
+                self.setting(setting, &(row.convert)(value), &display_name);
             } else if is_section(&path) {
-                self.section(value, &path, &shown);
+                self.section(value, &path, &display_name);
             } else {
-                self.unknown(&path, &shown);
+                self.unknown(&path, &display_name);
             }
         }
     }
 
-    fn section(&mut self, value: &Value, path: &str, shown: &str) {
+    fn section(&mut self, value: &Value, path: &str, display_name: &str) {
         match value {
-            Value::Object(object) => self.object(object, path, shown),
+            Value::Object(object) => self.object(object, path, display_name),
             Value::Array(items) if items.iter().all(Value::is_object) => {
                 for item in items.iter().filter_map(Value::as_object) {
-                    self.object(item, path, shown);
+                    self.object(item, path, display_name);
                 }
             }
-            other => self.refuse(shown, format!("'{shown}' expected a map, got '{}'", type_name(other))),
+            other => self.refuse(display_name, format!("'{display_name}' expected a map, got '{}'", type_name(other))),
         }
     }
 
-    fn setting(&mut self, setting: &'static Setting, value: &Value, shown: &str) {
+    fn setting(&mut self, setting: &'static Setting, value: &Value, display_name: &str) {
         let mut notes = Diagnostics::default();
         let value = match setting.kind {
-            Kind::Definitions(fields) => definitions(fields, value, shown, &mut notes),
-            kind => typed(kind, value, shown).unwrap_or_else(|text| {
-                notes.wrong.push((shown.to_owned(), text));
+            Kind::Definitions(fields) => definitions(fields, value, display_name, &mut notes),
+            kind => typed(kind, value, display_name).unwrap_or_else(|text| {
+                notes.wrong.push((display_name.to_owned(), text));
                 Value::Null
             }),
         };
         self.layer.warnings.extend(notes.warnings);
         if notes.wrong.is_empty() {
-            let origin = self.origin(shown);
+            let origin = self.origin(display_name);
             self.layer.accept(setting, value, origin);
         }
-        for (shown, text) in notes.wrong {
-            self.refuse(&shown, text);
+        for (display_name, text) in notes.wrong {
+            self.refuse(&display_name, text);
         }
     }
 
-    fn unknown(&mut self, path: &str, shown: &str) {
+    fn unknown(&mut self, path: &str, display_name: &str) {
         let (parent, last) = path.rsplit_once('.').unwrap_or(("", path));
         let siblings = settings().flat_map(|row| [row.key, row.alias]).filter_map(|key| {
             let rest = if parent.is_empty() { key } else { key.strip_prefix(parent)?.strip_prefix('.')? };
             rest.split('.').next().filter(|name| !name.is_empty())
         });
         let hint = closest(last, siblings).map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
-        self.refuse(shown, format!("invalid config key {shown}{hint}"));
+        self.refuse(display_name, format!("invalid config key {display_name}{hint}"));
     }
 
-    fn refuse(&mut self, shown: &str, text: String) {
-        let origin = self.origin(shown);
+    fn refuse(&mut self, display_name: &str, text: String) {
+        let origin = self.origin(display_name);
         self.layer.refuse(origin, text, true);
     }
 
-    fn origin(&self, shown: &str) -> Origin {
-        Origin { source: self.source.clone(), line: self.lines.get(shown).copied() }
+    fn origin(&self, display_name: &str) -> Origin {
+        Origin { source: self.source.clone(), line: self.lines.get(display_name).copied() }
     }
 }
 
 /// Checks a value's type; single values of structured kinds may come as a list of blocks.
-fn typed(kind: Kind, value: &Value, shown: &str) -> Result<Value, String> {
+fn typed(kind: Kind, value: &Value, display_name: &str) -> Result<Value, String> {
     let expected =
-        |name: &str| format!("'{shown}' expected type '{name}', got unconvertible type '{}'", type_name(value));
+        |name: &str| format!("'{display_name}' expected type '{name}', got unconvertible type '{}'", type_name(value));
     match kind {
         Kind::Bool if !value.is_boolean() => Err(expected("bool")),
         Kind::Int => whole(value).map(Value::from).ok_or_else(|| expected("int")),
@@ -210,19 +210,19 @@ fn typed(kind: Kind, value: &Value, shown: &str) -> Result<Value, String> {
         Kind::TextList => match value {
             Value::Array(items) => {
                 for (index, item) in items.iter().enumerate() {
-                    typed(Kind::Text, item, &format!("{shown}[{index}]"))?;
+                    typed(Kind::Text, item, &format!("{display_name}[{index}]"))?;
                 }
                 Ok(value.clone())
             }
-            other => Err(format!("'{shown}': source data must be an array or slice, got {}", type_name(other))),
+            other => Err(format!("'{display_name}': source data must be an array or slice, got {}", type_name(other))),
         },
         Kind::TextMap | Kind::DurationMap => {
             let mut merged = Map::new();
             for object in
-                objects(value).ok_or_else(|| format!("'{shown}' expected a map, got '{}'", type_name(value)))?
+                objects(value).ok_or_else(|| format!("'{display_name}' expected a map, got '{}'", type_name(value)))?
             {
                 for (key, item) in object {
-                    merged.insert(key.clone(), typed(Kind::Text, item, &format!("{shown}[{key}]"))?);
+                    merged.insert(key.clone(), typed(Kind::Text, item, &format!("{display_name}[{key}]"))?);
                 }
             }
             Ok(Value::Object(merged))

@@ -36,7 +36,7 @@ pub use config::{
 pub use entry::{EntryError, ParsedEntry, parse_document, parse_entry, read_entry};
 pub use host::{Host, Interface};
 pub use layer::{Format, Source, parse_bool};
-pub use load::{Inputs, Loaded, Settings, load, services};
+pub use load::{Inputs, Loaded, MergedValues, load, services};
 pub use network::Network;
 pub use peering::Peering;
 pub use problem::{Origin, Problem, Problems};

@@ -32,14 +32,14 @@ pub struct Loaded {
     /// Warnings for the user.
     pub warnings: Vec<String>,
     /// Merged values of the configuration.
-    pub settings: Settings,
+    pub settings: MergedValues,
 }
 
 /// The value of every key after the merge, of those without effect too.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Settings(Values);
+pub struct MergedValues(Values);
 
-impl Settings {
+impl MergedValues {
     /// A key's value; null for an unknown one.
     #[must_use]
     pub fn get(&self, key: &str) -> &Value {
@@ -90,9 +90,9 @@ pub fn load(inputs: &Inputs, host: &Host) -> Result<Loaded, Problems> {
         merged.add(layer);
     }
     let Merged { values, mut problems, mut warnings, without_effect } = merged;
-    for (why, keys) in without_effect {
+    for (reason, keys) in without_effect {
         let keys: Vec<String> = keys.into_iter().map(|key| format!("{key:?}")).collect();
-        warnings.push(format!("{} will have no effect: {why}", keys.join(", ")));
+        warnings.push(format!("{} will have no effect: {reason}", keys.join(", ")));
     }
     if problems.iter().any(|problem| problem.in_parsing && problem.origin.line.is_none()) {
         // A file is missing as a whole: what the rest lacks says nothing.
@@ -101,7 +101,7 @@ pub fn load(inputs: &Inputs, host: &Host) -> Result<Loaded, Problems> {
     let (config, found) = validate(&values, inputs.dev, host, &mut warnings);
     problems.extend(found);
     match config {
-        Some(config) if problems.is_empty() => Ok(Loaded { config, warnings, settings: Settings(values) }),
+        Some(config) if problems.is_empty() => Ok(Loaded { config, warnings, settings: MergedValues(values) }),
         _ => Err(Problems(problems)),
     }
 }
@@ -160,8 +160,8 @@ impl Merged {
         }
         self.problems.extend(layer.problems);
         self.warnings.extend(layer.warnings);
-        for (key, why) in layer.without_effect {
-            self.without_effect.entry(why).or_default().insert(key);
+        for (key, reason) in layer.without_effect {
+            self.without_effect.entry(reason).or_default().insert(key);
         }
     }
 }

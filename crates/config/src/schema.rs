@@ -9,7 +9,7 @@ mod definitions;
 mod entries;
 mod entries_gateways;
 mod entries_policies;
-mod foreign;
+mod ignored;
 mod old_flags;
 mod peering;
 mod renamed;
@@ -55,7 +55,7 @@ pub enum Support {
     /// It works.
     Works,
     /// Accepted in silence, because there is nothing to do for it.
-    Moot,
+    NoOp,
     /// Accepted with a warning that gives this reason, unless it has the default value.
     NoEffect(&'static str),
 }
@@ -106,7 +106,7 @@ impl Setting {
 /// All rows.
 pub fn settings() -> impl Iterator<Item = &'static Setting> {
     let own = settings::SETTINGS.iter().chain(auto_config::INTRODUCTION);
-    own.chain(peering::PEERING).chain(tls::FLAT).chain(tls::BLOCKS.as_flattened()).chain(foreign::FOREIGN)
+    own.chain(peering::PEERING).chain(tls::FLAT).chain(tls::BLOCKS.as_flattened()).chain(ignored::FOREIGN)
 }
 
 /// The row of a key (ignoring case) or of its alias.

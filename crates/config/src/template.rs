@@ -60,8 +60,8 @@ fn source(host: &Host, words: &[&str]) -> Option<Value> {
         found
     };
     let text = |found: Vec<IpAddr>| {
-        let shown: Vec<String> = found.iter().map(ToString::to_string).collect();
-        Value::Text(shown.join(" "))
+        let rendered: Vec<String> = found.iter().map(ToString::to_string).collect();
+        Value::Text(rendered.join(" "))
     };
     Some(match *words {
         ["GetPrivateIP"] => text(first(addresses(&usable(host, true)))),
@@ -262,14 +262,14 @@ fn sorted(host: &Host, mut found: Vec<Interface>, by: &str) -> Result<Vec<Interf
 
 /// Keeps the first of those that are alike and stand beside each other.
 fn unique(found: Vec<Interface>, by: &str) -> Result<Vec<Interface>, String> {
-    let mut kept: Vec<(String, Interface)> = Vec::new();
+    let mut selected: Vec<(String, Interface)> = Vec::new();
     for interface in found {
         let key = attribute(&interface, by)?;
-        if kept.last().is_none_or(|(last, _)| *last != key) {
-            kept.push((key, interface));
+        if selected.last().is_none_or(|(last, _)| *last != key) {
+            selected.push((key, interface));
         }
     }
-    Ok(kept.into_iter().map(|(_, interface)| interface).collect())
+    Ok(selected.into_iter().map(|(_, interface)| interface).collect())
 }
 
 fn attribute(found: &Interface, what: &str) -> Result<String, String> {

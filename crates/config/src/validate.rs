@@ -643,8 +643,8 @@ fn check_limits(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Str
         [("reconnect_timeout", config.reconnect_timeout), ("reconnect_timeout_wan", config.reconnect_timeout_wan)]
     {
         if timeout < RECONNECT_TIMEOUT_MIN && !reader.has_refused(key) {
-            let shown = model::format_duration(timeout);
-            reader.refuse(key, &format!("{key} cannot be {shown}. Must be at least 8h0m0s"));
+            let rendered = model::format_duration(timeout);
+            reader.refuse(key, &format!("{key} cannot be {rendered}. Must be at least 8h0m0s"));
         }
     }
     if config.max_query_time > QUERY_TIME_MAX {

@@ -65,7 +65,7 @@ impl Identity {
     }
 
     /// Returns the trust domain and the datacenter.
-    pub(super) fn place(&self) -> (&str, &str) {
+    pub(super) fn origin(&self) -> (&str, &str) {
         match self {
             Self::Service { trust_domain, datacenter, .. } | Self::Agent { trust_domain, datacenter, .. } => {
                 (trust_domain, datacenter)

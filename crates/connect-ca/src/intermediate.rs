@@ -126,9 +126,9 @@ pub fn adopt(
             ca.rotated_out.entry(root.id.clone()).or_insert_with(|| seconds(now));
         }
     }
-    let kept = ca.roots.iter().filter(|root| is_new(root) && ca.rotated_out.contains_key(&root.id));
-    let kept = kept.map(|root| CaRoot { active: false, ..root.clone() });
-    ca.roots = primary.roots.iter().cloned().chain(kept).collect();
+    let retained = ca.roots.iter().filter(|root| is_new(root) && ca.rotated_out.contains_key(&root.id));
+    let retained = retained.map(|root| CaRoot { active: false, ..root.clone() });
+    ca.roots = primary.roots.iter().cloned().chain(retained).collect();
     ca.rotated_out.retain(|id, _| primary.roots.iter().all(|root| root.id != *id));
     primary.cluster_id().clone_into(&mut ca.cluster_id);
     (ca.private_key, ca.intermediate_cert) = (private_key, certificate);

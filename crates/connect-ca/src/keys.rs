@@ -24,8 +24,8 @@ pub(super) fn generate(curve_bits: Option<u32>) -> Result<KeyPair, CaError> {
         Some(256) => &PKCS_ECDSA_P256_SHA256,
         Some(384) => &PKCS_ECDSA_P384_SHA384,
         _ => {
-            let why = "keys are made of type 'ec' with 256 or 384 bits alone; give a PrivateKey to use another";
-            return Err(CaError::Settings(format!("error configuring provider: {why}")));
+            let reason = "keys are made of type 'ec' with 256 or 384 bits alone; give a PrivateKey to use another";
+            return Err(CaError::Settings(format!("error configuring provider: {reason}")));
         }
     };
     Ok(KeyPair::generate_for(algorithm)?)
@@ -34,9 +34,9 @@ pub(super) fn generate(curve_bits: Option<u32>) -> Result<KeyPair, CaError> {
 /// Parses a private key.
 pub(super) fn read(pem: &str) -> Result<KeyPair, CaError> {
     // Errors and logs must not contain the key.
-    let wrong = |why: &str| {
-        let place = "error generating CA root certificate: error generating CA";
-        CaError::Settings(format!("{place}: error parsing private key: {why}"))
+    let wrong = |reason: &str| {
+        let context = "error generating CA root certificate: error generating CA";
+        CaError::Settings(format!("{context}: error parsing private key: {reason}"))
     };
     let block = x509_parser::pem::Pem::iter_from_buffer(pem.as_bytes())
         .filter_map(Result::ok)
@@ -81,8 +81,8 @@ pub(super) fn to_pem(key: &KeyPair) -> String {
     // The private part follows the first 32-byte header after the algorithm.
     const PRIVATE: &[u8] = &[0x02, 0x01, 0x01, 0x04, 0x20];
     let der = key.serialized_der();
-    let place = der.windows(PRIVATE.len()).position(|window| window == PRIVATE).map(|at| at + PRIVATE.len());
-    let private = place.and_then(|at| der.get(at..at + 32)).filter(|_| key.is_compatible(&PKCS_ECDSA_P256_SHA256));
+    let context = der.windows(PRIVATE.len()).position(|window| window == PRIVATE).map(|at| at + PRIVATE.len());
+    let private = context.and_then(|at| der.get(at..at + 32)).filter(|_| key.is_compatible(&PKCS_ECDSA_P256_SHA256));
     let Some(private) = private else { return key.serialize_pem() };
     let public = tagged(BITS, &[&[0], key.public_key_raw()].concat());
     let body = [ONE, &tagged(OCTETS, private), &tagged(0xa0, P256), &tagged(0xa1, &public)].concat();

@@ -144,7 +144,7 @@ impl SigningRequest {
     /// If it belongs to another trust domain or datacenter, or if signing fails.
     pub fn sign(&self, ca: &MeshCa, signing: &Signing<'_>) -> Result<IssuedCertificate, CaError> {
         let (issuer, chain) = issuer(ca)?;
-        self.check_place(ca, signing.datacenter)?;
+        self.check_origin(ca, signing.datacenter)?;
         let uri = self.identity.uri();
         let common_name = match &self.identity {
             Identity::Service { name, .. } => format!("{}.svc.default", plain(name)),
@@ -179,8 +179,8 @@ impl SigningRequest {
         Ok(issued)
     }
 
-    fn check_place(&self, ca: &MeshCa, datacenter: &str) -> Result<(), CaError> {
-        let (trust_domain, theirs) = self.identity.place();
+    fn check_origin(&self, ca: &MeshCa, datacenter: &str) -> Result<(), CaError> {
+        let (trust_domain, theirs) = self.identity.origin();
         let ours = ca.trust_domain().to_lowercase();
         if trust_domain != ours {
             let text = format!("SPIFFE ID in CSR from a different trust domain: {trust_domain}, we are {ours}");

@@ -122,9 +122,10 @@ pub fn change(view: &View, change: &CaChange, now: SystemTime) -> Result<Command
 #[must_use]
 pub fn prune(view: &View, now: SystemTime) -> Option<Command> {
     let old = view.mesh_ca()?;
-    let kept = CaSettings::read(&old.config).unwrap_or_default().leaf_ttl * OLD_ROOT_LIVES;
+    let retention = CaSettings::read(&old.config).unwrap_or_default().leaf_ttl * OLD_ROOT_LIVES;
     let now = seconds(now);
-    let is_old = |id: &String| old.rotated_out.get(id).is_some_and(|since| since.saturating_add(kept.as_secs()) < now);
+    let is_old =
+        |id: &String| old.rotated_out.get(id).is_some_and(|since| since.saturating_add(retention.as_secs()) < now);
     if !old.roots.iter().any(|root| !root.active && is_old(&root.id)) {
         return None;
     }

@@ -27,7 +27,7 @@ pub(super) fn add(ca: &mut MeshCa, settings: &CaSettings, crossed: bool, now: Sy
         pem => keys::read(pem)?,
     };
     let mut root = match settings.root_cert.as_str() {
-        "" => made(ca, &key, now, settings.root_ttl)?,
+        "" => created(ca, &key, now, settings.root_ttl)?,
         pem => given(&ca.cluster_id, &key, pem)?,
     };
     // If the new root equals an old one, it becomes active again and must be listed only once.
@@ -49,7 +49,7 @@ pub(super) fn add(ca: &mut MeshCa, settings: &CaSettings, crossed: bool, now: Sy
 }
 
 /// Creates a self-signed root for a key.
-fn made(ca: &mut MeshCa, key: &KeyPair, now: SystemTime, ttl: Duration) -> Result<CaRoot, CaError> {
+fn created(ca: &mut MeshCa, key: &KeyPair, now: SystemTime, ttl: Duration) -> Result<CaRoot, CaError> {
     ca.last_serial += 1;
     let serial = ca.last_serial;
     let id = keys::id(key);
@@ -61,7 +61,7 @@ fn made(ca: &mut MeshCa, key: &KeyPair, now: SystemTime, ttl: Duration) -> Resul
     set_validity(&mut params, now, now + ttl);
     let certificate = params.self_signed(key)?;
     let validity = (rfc3339(now), rfc3339(now + ttl));
-    Ok(shown(&ca.cluster_id, key, (certificate.der(), certificate.pem()), serial, validity))
+    Ok(to_root(&ca.cluster_id, key, (certificate.der(), certificate.pem()), serial, validity))
 }
 
 /// Creates a root from the configured certificate and key.
@@ -84,7 +84,7 @@ fn given(cluster_id: &str, key: &KeyPair, pem: &str) -> Result<CaRoot, CaError> 
         rfc3339(UNIX_EPOCH + Duration::from_secs(u64::try_from(at.timestamp()).unwrap_or_default()))
     };
     let validity = (time(parsed.validity().not_before), time(parsed.validity().not_after));
-    let mut root = shown(cluster_id, key, (&block.contents, pem.trim().to_owned() + "\n"), serial, validity);
+    let mut root = to_root(cluster_id, key, (&block.contents, pem.trim().to_owned() + "\n"), serial, validity);
     root.signing_key_id = key_id(&parsed).map(colons).unwrap_or_default();
     Ok(root)
 }
@@ -113,7 +113,7 @@ fn key_id<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a [u8]> {
 }
 
 /// Converts a root to the format of the state and the API.
-fn shown(
+fn to_root(
     cluster_id: &str,
     key: &KeyPair,
     (der, pem): (&[u8], String),

@@ -194,8 +194,8 @@ impl<'a> Fields<'a> {
             Value::String(text) => {
                 let number = text.parse().ok();
                 if number.is_none() {
-                    let why = format!("strconv.ParseFloat: parsing {text:?}: invalid syntax");
-                    self.problems.push(format!("cannot parse '{name}' as float: {why}"));
+                    let reason = format!("strconv.ParseFloat: parsing {text:?}: invalid syntax");
+                    self.problems.push(format!("cannot parse '{name}' as float: {reason}"));
                 }
                 number
             }

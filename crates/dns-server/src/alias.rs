@@ -67,7 +67,7 @@ impl DnsServer {
             Plan::Recurse if self.recursors.is_empty() => None,
             Plan::Recurse => {
                 let outside = question(if is_family { asked } else { RecordType::A });
-                let answer = self.recursors.ask(&dns::request(&outside), Transport::Udp).await;
+                let answer = self.recursors.resolve(&dns::request(&outside), Transport::Udp).await;
                 return answer.map(|answer| read_addresses(&answer)).unwrap_or_default();
             }
         };

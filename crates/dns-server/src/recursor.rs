@@ -19,7 +19,7 @@ const RCODE_SERVER_FAILURE: u8 = 2;
 const RCODE_REFUSED: u8 = 5;
 const HEADER_BYTES: usize = 12;
 /// Maximum size of a UDP response in bytes.
-const ANSWER_BYTES_MAX: usize = 65_535;
+const RESPONSE_BYTES_MAX: usize = 65_535;
 
 /// Upstream servers in order of preference.
 #[derive(Clone, Debug)]
@@ -27,14 +27,14 @@ pub struct Recursors {
     servers: Vec<SocketAddr>,
     wait: Duration,
     is_random: bool,
-    kept: Arc<RecursorCache>,
+    cache: Arc<RecursorCache>,
 }
 
 impl Recursors {
     /// Creates a list of upstream servers, each with the timeout `wait`.
     #[must_use]
     pub fn new(servers: Vec<SocketAddr>, wait: Duration) -> Self {
-        Self { servers, wait, is_random: false, kept: Arc::default() }
+        Self { servers, wait, is_random: false, cache: Arc::default() }
     }
 
     /// Contacts the servers in random order instead of the configured one.
@@ -51,15 +51,15 @@ impl Recursors {
     }
 
     /// Returns a cached response or the first useful one of an upstream server, or `None` if no server has one.
-    pub async fn ask(&self, packet: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    pub async fn resolve(&self, packet: &[u8], transport: Transport) -> Option<Vec<u8>> {
         if self.is_empty() {
             return None;
         }
-        self.kept.answer(packet, transport, Instant::now(), || self.ask_servers(packet, transport)).await
+        self.cache.answer(packet, transport, Instant::now(), || self.query_servers(packet, transport)).await
     }
 
     /// Contacts the servers one after the other. An error or a refusal counts as no response.
-    async fn ask_servers(&self, packet: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    async fn query_servers(&self, packet: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let mut servers: Vec<&SocketAddr> = self.servers.iter().collect();
         if self.is_random {
             servers.shuffle(&mut rand::rng());
@@ -71,8 +71,8 @@ impl Recursors {
             request.get_mut(..2)?.copy_from_slice(&id.to_be_bytes());
             let asked = async {
                 match transport {
-                    Transport::Udp => ask_udp(*server, &request).await,
-                    Transport::Tcp => ask_tcp(*server, &request).await,
+                    Transport::Udp => query_udp(*server, &request).await,
+                    Transport::Tcp => query_tcp(*server, &request).await,
                 }
             };
             match timeout(self.wait, asked).await {
@@ -90,7 +90,7 @@ impl Recursors {
     }
 }
 
-async fn ask_udp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
+async fn query_udp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     let any: SocketAddr = match server {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
@@ -98,7 +98,7 @@ async fn ask_udp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     let socket = UdpSocket::bind(any).await?;
     socket.connect(server).await?;
     socket.send(request).await?;
-    let mut answer = vec![0; ANSWER_BYTES_MAX];
+    let mut answer = vec![0; RESPONSE_BYTES_MAX];
     loop {
         let length = socket.recv(&mut answer).await?;
         if belongs(&answer[..length], request) {
@@ -108,7 +108,7 @@ async fn ask_udp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-async fn ask_tcp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
+async fn query_tcp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
     let length = u16::try_from(request.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), request].concat()).await?;

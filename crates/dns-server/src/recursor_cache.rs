@@ -175,12 +175,12 @@ mod tests {
     #[tokio::test]
     async fn concurrent_requests_share_one_response_until_it_expires() {
         let (cache, asked) = (RecursorCache::default(), AtomicUsize::new(0));
-        let began = Instant::now();
-        let ask = |id: u16, seconds: u64| {
+        let started = Instant::now();
+        let send_request = |id: u16, seconds: u64| {
             let request = message(id, &[], None);
             let (cache, asked) = (&cache, &asked);
             async move {
-                let now = began + Duration::from_secs(seconds);
+                let now = started + Duration::from_secs(seconds);
                 cache
                     .answer(&request, Transport::Udp, now, async || {
                         tokio::task::yield_now().await;
@@ -191,12 +191,12 @@ mod tests {
                     .expect("an answer")
             }
         };
-        let answers = futures::future::join_all((1..=50).map(|id| ask(id, 0))).await;
+        let answers = futures::future::join_all((1..=50).map(|id| send_request(id, 0))).await;
         assert_eq!(asked.load(Ordering::Relaxed), 1);
         assert_eq!(answers[7][..2], [0, 8]);
-        let later = Message::from_vec(&ask(99, 15).await).expect("a message");
+        let later = Message::from_vec(&send_request(99, 15).await).expect("a message");
         assert_eq!((asked.load(Ordering::Relaxed), later.answers[0].ttl), (1, 5));
-        ask(100, 21).await;
+        send_request(100, 21).await;
         assert_eq!(asked.load(Ordering::Relaxed), 2);
     }
 

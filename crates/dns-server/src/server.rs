@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use backend::Backend;
-use backend::cache::{AnswerCache, CachedBody, Key};
+use backend::cache::{CachedBody, Key, ResponseCache};
 use backend::query_cache::{Execution, QueryCache};
 use backend::tokens::Tokens;
-use dns::{Context, Draft, Lookup, Plan, Question, RecordType, Rejected, Settings, Target, Transport, answer};
+use dns::{Context, DnsSettings, Draft, Lookup, Plan, Question, RecordType, Rejected, Target, Transport, answer};
 use model::{CheckServiceNode, Node, NodeName, NodeService, QueryExecution};
 use server::request::{
     Action, Answer, Body, Cluster, Consistency, ErrorKind, ExecuteQuery, Form, Query, QuerySource, ReadMeta,
@@ -40,7 +40,7 @@ pub struct Freshness {
 /// Caches of the DNS interface.
 #[derive(Default)]
 pub(super) struct Caches {
-    answers: AnswerCache,
+    answers: ResponseCache,
     executions: QueryCache,
     choices: ShuffleCache,
 }
@@ -48,7 +48,7 @@ pub(super) struct Caches {
 /// Handler of DNS requests.
 pub struct DnsServer {
     pub(super) backend: Backend,
-    pub(super) settings: Settings,
+    pub(super) settings: DnsSettings,
     freshness: Freshness,
     pub(super) recursors: Recursors,
     pub(super) tokens: Arc<Tokens>,
@@ -71,7 +71,7 @@ impl DnsServer {
     #[must_use]
     pub fn new(
         backend: Backend,
-        settings: Settings,
+        settings: DnsSettings,
         freshness: Freshness,
         recursors: Recursors,
         tokens: Arc<Tokens>,
@@ -150,7 +150,7 @@ impl DnsServer {
             }
             Target::Node { node } => {
                 let query = Query::NodeServices { node: node.as_str().into() };
-                let found = self.ask(datacenter, query).await;
+                let found = self.fetch(datacenter, query).await;
                 found.map(|found| {
                     let node = if let Answer::NodeServices(Some(found)) = found { Some(found.node) } else { None };
                     answer::node(context, datacenter, node.as_deref())
@@ -222,17 +222,17 @@ impl DnsServer {
     }
 
     async fn executed(&self, datacenter: &str, wanted: ExecuteQuery) -> Result<Arc<QueryExecution>, Failure> {
-        let (kept, token) = (&self.memory.executions, self.tokens.dns());
+        let (cache, token) = (&self.memory.executions, self.tokens.dns());
         let Freshness { uses_cache, cache_age_max, .. } = self.freshness;
-        if uses_cache && let Some(execution) = kept.find(datacenter, &token, &wanted, cache_age_max) {
+        if uses_cache && let Some(execution) = cache.find(datacenter, &token, &wanted, cache_age_max) {
             return Ok(execution.found);
         }
         let at = Instant::now();
-        match self.ask_servers(datacenter, Query::ExecuteQuery(wanted.clone())).await? {
+        match self.query_servers(datacenter, Query::ExecuteQuery(wanted.clone())).await? {
             (meta, Answer::Execution(found)) => {
                 let found = Arc::new(found);
                 if uses_cache {
-                    kept.insert(datacenter, &token, &wanted, Execution { meta, found: Arc::clone(&found), at });
+                    cache.insert(datacenter, &token, &wanted, Execution { meta, found: Arc::clone(&found), at });
                 }
                 Ok(found)
             }
@@ -267,7 +267,7 @@ impl DnsServer {
     }
 
     async fn health(&self, datacenter: &str, query: Query) -> Result<Arc<Vec<CheckServiceNode>>, Failure> {
-        match self.ask(datacenter, query).await? {
+        match self.fetch(datacenter, query).await? {
             Answer::Health(rows) => Ok(rows),
             other => Err(unexpected(&other)),
         }
@@ -286,7 +286,7 @@ impl DnsServer {
 
     async fn reverse(&self, context: Context<'_>, address: IpAddr) -> Result<Option<Draft>, Failure> {
         let address = address.to_string();
-        let nodes = match self.ask_servers("", Query::NodesByAddress { address: address.clone() }).await? {
+        let nodes = match self.query_servers("", Query::NodesByAddress { address: address.clone() }).await? {
             (_, Answer::Nodes(nodes)) => nodes,
             (_, other) => return Err(unexpected(&other)),
         };
@@ -294,7 +294,7 @@ impl DnsServer {
         if let Some(draft) = answer::reverse(context, &nodes, &[]) {
             return Ok(Some(draft));
         }
-        let instances = match self.ask_servers("", Query::ServicesByAddress { address }).await? {
+        let instances = match self.query_servers("", Query::ServicesByAddress { address }).await? {
             (_, Answer::ServiceNodes(instances)) => instances,
             (_, other) => return Err(unexpected(&other)),
         };
@@ -303,17 +303,17 @@ impl DnsServer {
     }
 
     /// Returns rows from the cache if it is enabled for DNS, otherwise from the servers.
-    async fn ask(&self, datacenter: &str, query: Query) -> Result<Answer, Failure> {
+    async fn fetch(&self, datacenter: &str, query: Query) -> Result<Answer, Failure> {
         if self.freshness.uses_cache
-            && let Some(answer) = self.kept(datacenter, &query).await
+            && let Some(answer) = self.cached(datacenter, &query).await
         {
             return answer;
         }
-        self.ask_servers(datacenter, query).await.map(|(_, answer)| answer)
+        self.query_servers(datacenter, query).await.map(|(_, answer)| answer)
     }
 
     /// Returns a cached result, or `None` if there is none that is recent enough.
-    async fn kept(&self, datacenter: &str, query: &Query) -> Option<Result<Answer, Failure>> {
+    async fn cached(&self, datacenter: &str, query: &Query) -> Option<Result<Answer, Failure>> {
         let (datacenter, token) = (datacenter.to_owned(), self.tokens.dns().secret().to_owned());
         let key = Key { datacenter, token, query: query.clone(), filter: String::new(), form: Form::Rows };
         let deadline = tokio::time::Instant::now() + LOOKUP_WAIT;
@@ -329,7 +329,7 @@ impl DnsServer {
         }
     }
 
-    async fn ask_servers(&self, datacenter: &str, query: Query) -> Result<(ReadMeta, Answer), Failure> {
+    async fn query_servers(&self, datacenter: &str, query: Query) -> Result<(ReadMeta, Answer), Failure> {
         let consistency = if self.freshness.allows_stale { Consistency::Stale } else { Consistency::Default };
         let options = ReadOptions {
             consistency,
@@ -356,7 +356,7 @@ impl DnsServer {
     /// Returns the response of the recursors. Without recursors, it refuses the request or, for reverse names, returns
     /// a failure.
     async fn recurse(&self, context: Context<'_>, packet: &[u8]) -> Vec<u8> {
-        if let Some(answer) = self.recursors.ask(packet, context.transport).await {
+        if let Some(answer) = self.recursors.resolve(packet, context.transport).await {
             return answer;
         }
         let is_reverse = context.question.name.labels().last().is_some_and(|label| label.eq_ignore_ascii_case(b"arpa"));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use backend::Backend;
 use backend::tokens::Tokens;
 use config::Config;
-use dns::{Name, ServiceTtls, Settings, Soa};
+use dns::{DnsSettings, Name, ServiceTtls, Soa};
 
 use super::{DnsServer, Freshness, Recursors};
 
@@ -29,8 +29,8 @@ impl DnsServer {
     #[must_use]
     pub fn reconfigured(&self, config: &Config) -> Self {
         let mut next = server_of(config, self.backend.clone(), Arc::clone(&self.tokens));
-        let Settings { domain, alt_domain, datacenter, .. } = self.settings.clone();
-        next.settings = Settings { domain, alt_domain, datacenter, ..next.settings };
+        let DnsSettings { domain, alt_domain, datacenter, .. } = self.settings.clone();
+        next.settings = DnsSettings { domain, alt_domain, datacenter, ..next.settings };
         next.memory = Arc::clone(&self.memory);
         next
     }
@@ -38,13 +38,13 @@ impl DnsServer {
 
 /// Returns the settings of the `dns` crate.
 #[must_use]
-pub fn settings(config: &Config) -> Settings {
+pub fn settings(config: &Config) -> DnsSettings {
     let dns = &config.dns;
     let ttls = dns.service_ttl.iter().map(|(name, ttl)| (name.clone(), seconds(*ttl)));
     let soa = Soa { refresh: dns.soa.refresh, retry: dns.soa.retry, expire: dns.soa.expire, min_ttl: dns.soa.min_ttl };
-    Settings {
+    DnsSettings {
         // The configuration was validated, so the fallback is never used.
-        domain: Name::parse(&config.domain).map_or_else(|_| Settings::default().domain, |name| name.to_lowercase()),
+        domain: Name::parse(&config.domain).map_or_else(|_| DnsSettings::default().domain, |name| name.to_lowercase()),
         alt_domain: config.alt_domain.as_deref().and_then(|text| Name::parse(text).ok()),
         datacenter: config.datacenter.clone(),
         node_ttl: seconds(dns.node_ttl),

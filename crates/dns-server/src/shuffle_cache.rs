@@ -43,7 +43,7 @@ impl ShuffleCache {
 mod tests {
     use std::sync::Arc;
 
-    use dns::{Question, Settings, Transport};
+    use dns::{DnsSettings, Question, Transport};
     use model::{Node, NodeService};
 
     use super::*;
@@ -63,23 +63,23 @@ mod tests {
 
     #[test]
     fn records_are_cached_while_their_rows_exist_and_within_the_limit() {
-        let (cache, settings) = (ShuffleCache::default(), Settings::default());
-        let ask = |question: &Question, rows: &Arc<Rows>| {
+        let (cache, settings) = (ShuffleCache::default(), DnsSettings::default());
+        let send_request = |question: &Question, rows: &Arc<Rows>| {
             let (client, transport) = (None, Transport::Udp);
             cache.of(Context { question, settings: &settings, client, transport, unix_seconds: 0 }, "", rows)
         };
         let (first, second) = (rows(2), rows(3));
         let (_other, _another) = (Arc::clone(&first), Arc::clone(&second));
-        let web = ask(&asked("web.service.consul"), &first);
-        assert!(Arc::ptr_eq(&web, &ask(&asked("WEB.service.consul"), &first)));
-        assert_eq!((web.len(), ask(&asked("web.service.consul"), &second).len()), (2, 3));
+        let web = send_request(&asked("web.service.consul"), &first);
+        assert!(Arc::ptr_eq(&web, &send_request(&asked("WEB.service.consul"), &first)));
+        assert_eq!((web.len(), send_request(&asked("web.service.consul"), &second).len()), (2, 3));
         // These rows have no other reference, so they cannot be requested again.
-        ask(&asked("api.service.consul"), &rows(5));
+        send_request(&asked("api.service.consul"), &rows(5));
         assert_eq!(cache.0.weight(), 3);
         let large = rows(CHOICES_MAX / 3);
         let _shared = Arc::clone(&large);
         for name in ["a", "b", "c", "d", "e"] {
-            ask(&asked(name), &large);
+            send_request(&asked(name), &large);
             assert!(cache.0.weight() <= CHOICES_MAX);
         }
     }

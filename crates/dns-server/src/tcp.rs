@@ -20,9 +20,9 @@ use super::limits::{ACCEPT_PAUSE, TCP_CONNECTIONS_MAX, TCP_IDLE, TCP_PER_CLIENT_
 /// connections above the limit per client are closed.
 pub(super) async fn serve(server: Arc<Current>, listener: TcpListener, stop: CancellationToken) {
     let limiter = ConnectionLimiter::new(TCP_PER_CLIENT_MAX);
-    let places = Arc::new(Semaphore::new(TCP_CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(TCP_CONNECTIONS_MAX));
     loop {
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
+        let Ok(slot) = Arc::clone(&permits).acquire_owned().await else { return };
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             () = stop.cancelled() => return,
@@ -32,8 +32,8 @@ pub(super) async fn serve(server: Arc<Current>, listener: TcpListener, stop: Can
                 let Some(permit) = limiter.take(client.ip()) else { continue };
                 let (server, stop) = (Arc::clone(&server), stop.clone());
                 tokio::spawn(async move {
-                    let _held = (place, permit);
-                    stop.run_until_cancelled(Box::pin(converse(&server, stream, client.ip()))).await;
+                    let _held = (slot, permit);
+                    stop.run_until_cancelled(Box::pin(serve_connection(&server, stream, client.ip()))).await;
                 });
             }
             Err(error) => {
@@ -46,7 +46,7 @@ pub(super) async fn serve(server: Arc<Current>, listener: TcpListener, stop: Can
 
 /// Handles the requests of one connection in order, until the client closes it, sends an invalid request or exceeds the
 /// timeout.
-async fn converse(server: &Current, stream: TcpStream, client: IpAddr) {
+async fn serve_connection(server: &Current, stream: TcpStream, client: IpAddr) {
     // Responses are written at once, so Nagle's algorithm would only delay them.
     let _ = stream.set_nodelay(true);
     let (read, mut write) = stream.into_split();

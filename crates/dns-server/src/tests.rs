@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::Backend;
-use dns::Settings;
+use dns::DnsSettings;
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 use rpc::directory::Directory;
@@ -32,7 +32,7 @@ fn start(ip: IpAddr, recursors: Vec<SocketAddr>) -> Running {
     let pool = ConnectionPool::new();
     let directory = Directory::new(pool.clone(), None);
     let backend = Backend::new(Arc::new(Router::new("dc1", pool, directory)));
-    let settings = Settings { has_recursors: !recursors.is_empty(), ..Settings::default() };
+    let settings = DnsSettings { has_recursors: !recursors.is_empty(), ..DnsSettings::default() };
     let freshness = Freshness { allows_stale: true, stale_ms_max: u64::MAX, uses_cache: false, cache_age_max: None };
     let recursors = Recursors::new(recursors, Duration::from_millis(300));
     let server =
@@ -63,7 +63,7 @@ async fn receive(socket: &UdpSocket) -> Message {
     Message::from_vec(&buffer[..length]).expect("a message")
 }
 
-async fn ask(to: SocketAddr, packet: &[u8]) -> Message {
+async fn send_request(to: SocketAddr, packet: &[u8]) -> Message {
     let socket = client(to).await;
     socket.send(packet).await.expect("loopback");
     receive(&socket).await
@@ -81,7 +81,7 @@ fn addresses(message: &Message) -> Vec<String> {
 async fn answers_come_from_the_address_that_was_asked() {
     let running = start(Ipv4Addr::UNSPECIFIED.into(), Vec::new());
     for ip in [Ipv4Addr::new(127, 0, 0, 1), Ipv4Addr::new(127, 9, 8, 7)] {
-        let answer = ask((ip, running.address.port()).into(), &question(7, "0a000001.addr.consul.")).await;
+        let answer = send_request((ip, running.address.port()).into(), &question(7, "0a000001.addr.consul.")).await;
         assert_eq!((answer.metadata.id, addresses(&answer)), (7, vec!["10.0.0.1".to_owned()]));
     }
 }
@@ -123,7 +123,7 @@ async fn garbage_does_not_stop_the_service() {
         let read = tokio::time::timeout(WAIT, stream.read_to_end(&mut rest)).await.expect("closed");
         assert!(read.is_err() || rest.is_empty(), "{rest:?}");
     }
-    let answer = ask(running.address, &question(9, "0a000001.addr.consul.")).await;
+    let answer = send_request(running.address, &question(9, "0a000001.addr.consul.")).await;
     assert_eq!(addresses(&answer), ["10.0.0.1"]);
 }
 
@@ -137,9 +137,9 @@ async fn a_port_in_use_is_an_error_that_names_the_address() {
 #[tokio::test]
 async fn without_servers_lookups_fail_and_outside_names_are_refused() {
     let running = start(LOOPBACK, Vec::new());
-    let answer = ask(running.address, &question(1, "web.service.consul.")).await;
+    let answer = send_request(running.address, &question(1, "web.service.consul.")).await;
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
-    let answer = ask(running.address, &question(2, "example.com.")).await;
+    let answer = send_request(running.address, &question(2, "example.com.")).await;
     assert_eq!(answer.metadata.response_code, ResponseCode::Refused);
 }
 
@@ -172,7 +172,7 @@ async fn recursors_are_asked_in_order_until_one_answers() {
     let (failing, _a) = upstream(ResponseCode::ServFail).await;
     let (good, _b) = upstream(ResponseCode::NoError).await;
     let running = start(LOOPBACK, vec![silent.local_addr().expect("bound"), failing, good]);
-    let answer = ask(running.address, &question(77, "Example.com.")).await;
+    let answer = send_request(running.address, &question(77, "Example.com.")).await;
     assert_eq!((answer.metadata.id, addresses(&answer)), (77, vec!["192.0.2.1".to_owned()]));
     assert!(answer.metadata.recursion_available);
 }
@@ -181,6 +181,6 @@ async fn recursors_are_asked_in_order_until_one_answers() {
 async fn the_response_is_an_error_if_all_recursors_fail() {
     let (failing, _a) = upstream(ResponseCode::Refused).await;
     let running = start(LOOPBACK, vec![failing]);
-    let answer = ask(running.address, &question(78, "example.com.")).await;
+    let answer = send_request(running.address, &question(78, "example.com.")).await;
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
 }

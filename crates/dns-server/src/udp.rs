@@ -31,7 +31,7 @@ pub(super) struct Socket {
 #[derive(Clone, Copy)]
 struct Route {
     client: SocketAddr,
-    asked: Option<IpAddr>,
+    destination: Option<IpAddr>,
 }
 
 impl Socket {
@@ -79,10 +79,10 @@ pub(super) async fn serve(server: Arc<Current>, socket: Arc<Socket>, stop: Cance
         if is_done {
             continue;
         }
-        if let Ok(place) = Arc::clone(&socket.waiting).try_acquire_owned() {
+        if let Ok(permit) = Arc::clone(&socket.waiting).try_acquire_owned() {
             let stop = stop.clone();
             tokio::spawn(async move {
-                let _place = place;
+                let _permit = permit;
                 stop.run_until_cancelled(answering).await;
             });
         }
@@ -95,17 +95,17 @@ fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Route)> 
     let flags = MsgFlags::MSG_DONTWAIT;
     let message = recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut parts, Some(&mut control), flags)?;
     let client = message.address.as_ref().and_then(to_socket_address).ok_or(Errno::EAFNOSUPPORT)?;
-    let asked = message.cmsgs()?.find_map(|control| match control {
+    let destination = message.cmsgs()?.find_map(|control| match control {
         ControlMessageOwned::Ipv4PacketInfo(info) => Some(IpAddr::from(info.ipi_addr.s_addr.to_ne_bytes())),
         ControlMessageOwned::Ipv6PacketInfo(info) => Some(IpAddr::from(info.ipi6_addr.s6_addr)),
         _ => None,
     });
-    Ok((message.bytes, Route { client, asked }))
+    Ok((message.bytes, Route { client, destination }))
 }
 
 fn send(socket: &UdpSocket, answer: &[u8], route: Route) -> io::Result<usize> {
     let (v4, v6);
-    let control = match route.asked {
+    let control = match route.destination {
         Some(IpAddr::V4(ip)) => {
             let nowhere = libc::in_addr { s_addr: 0 };
             let source = libc::in_addr { s_addr: u32::from_ne_bytes(ip.octets()) };

@@ -39,13 +39,13 @@ pub fn node(context: Context<'_>, datacenter: &str, node: Option<&Node>) -> Draf
     let Some(node) = node else { return Draft::no_such_name(context) };
     let record_type = context.question.record_type;
     let mut draft = Draft::empty(context, Rcode::NoError);
-    let asks_addresses = matches!(record_type, RecordType::A | RecordType::Aaaa | RecordType::Any);
-    if !asks_addresses && record_type != RecordType::Txt {
+    let is_address_query = matches!(record_type, RecordType::A | RecordType::Aaaa | RecordType::Any);
+    if !is_address_query && record_type != RecordType::Txt {
         return draft.with_soa(context);
     }
     let ttl = context.settings.node_ttl;
     let zone = Zone::new(context, datacenter);
-    if asks_addresses {
+    if is_address_query {
         let address = Address::read(zone.preference.of_node(node));
         let data = address.and_then(|address| address_data(&address, record_type).or_else(|| host_data(&address)));
         draft.groups.extend(data.map(|data| Group { answer: zone.own(ttl, data), extras: Vec::new() }));
@@ -114,7 +114,7 @@ pub fn reverse(context: Context<'_>, nodes: &[&Node], services: &[&NodeService])
 
 /// DNS zone as used by names of one datacenter.
 pub(crate) struct Zone<'a> {
-    pub(crate) asked: &'a Name,
+    pub(crate) query_name: &'a Name,
     domain: &'a Name,
     datacenter: &'a str,
     pub(crate) preference: Preference,
@@ -128,7 +128,7 @@ impl<'a> Zone<'a> {
         let record_type = context.question.record_type;
         let is_remote = !datacenter.is_empty();
         Self {
-            asked: &context.question.name,
+            query_name: &context.question.name,
             domain: &settings.domain,
             datacenter: if is_remote { datacenter } else { &settings.datacenter },
             preference: Preference::new(record_type, is_remote && settings.translate_wan_addresses),

@@ -123,7 +123,7 @@ fn instance_address(zone: &Zone<'_>, row: &CheckServiceNode) -> Option<Address> 
     match zone.preference.of_service(&row.service) {
         "" => node(),
         address => match Address::read(address) {
-            Some(Address::Host(name)) if name.is_same(zone.asked) => node(),
+            Some(Address::Host(name)) if name.is_same(zone.query_name) => node(),
             address => address,
         },
     }

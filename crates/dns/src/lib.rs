@@ -27,7 +27,7 @@ pub use name::{Name, WrongName};
 pub use pack::{Transport, pack, request};
 pub use plan::{Lookup, Plan, Target, plan};
 pub use question::{ClientSubnet, Edns, Question, RecordType, Rejected};
-pub use settings::{ServiceTtls, Settings, Soa};
+pub use settings::{DnsSettings, ServiceTtls, Soa};
 
 /// Inputs of a response besides the rows.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +35,7 @@ pub struct Context<'a> {
     /// Request.
     pub question: &'a Question,
     /// DNS settings of the agent.
-    pub settings: &'a Settings,
+    pub settings: &'a DnsSettings,
     /// Client address, if known.
     pub client: Option<std::net::IpAddr>,
     /// Transport of the response.

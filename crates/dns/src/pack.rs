@@ -8,7 +8,7 @@ use crate::draft::{Draft, Group, Record};
 use crate::limits::{RECORD_BYTES_MIN, TCP_BYTES_MAX, UDP_BYTES_MAX, UDP_BYTES_PLAIN};
 use crate::question::Edns;
 use crate::writer::{Full, Writer};
-use crate::{Context, Question, Settings};
+use crate::{Context, DnsSettings, Question};
 
 const RECURSION_DESIRED: u8 = 1;
 
@@ -86,7 +86,7 @@ pub(crate) fn answers_wanted(context: Context<'_>) -> usize {
 struct Packer<'a> {
     question: &'a Question,
     draft: &'a Draft,
-    settings: &'a Settings,
+    settings: &'a DnsSettings,
     opt: &'a [u8],
     bytes_max: usize,
 }

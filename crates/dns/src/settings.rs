@@ -4,7 +4,7 @@ use crate::Name;
 
 /// DNS settings of the agent.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct DnsSettings {
     /// Domain of the DNS zone; `consul.` by default.
     pub domain: Name,
     /// Alternative domain.
@@ -35,7 +35,7 @@ pub struct Settings {
     pub soa: Soa,
 }
 
-impl Default for Settings {
+impl Default for DnsSettings {
     fn default() -> Self {
         Self {
             domain: Name::parse("consul").unwrap_or_else(|_| Name::root()),

@@ -36,7 +36,7 @@ impl<'a> Writer<'a> {
     pub(crate) fn record(&mut self, record: &Record) -> Result<(), Full> {
         let mark = self.bytes.len();
         match &record.owner {
-            Owner::Question => self.asked_name(),
+            Owner::Question => self.question_name(),
             Owner::Name(name) => self.name(name, true),
         }
         self.number(record.data.record_type().number());
@@ -55,7 +55,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes a pointer to the name of the question, which follows the header.
-    fn asked_name(&mut self) {
+    fn question_name(&mut self) {
         if self.names.is_some() && !self.question.name.wire().is_empty() {
             self.number(POINTER | HEADER_BYTES as u16);
         } else {

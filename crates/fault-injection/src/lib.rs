@@ -29,7 +29,7 @@ pub enum InjectedBug {
 
 thread_local! {
     static DISK_DELAY: Cell<Option<fn() -> Duration>> = const { Cell::new(None) };
-    static FLAW: Cell<Option<InjectedBug>> = const { Cell::new(None) };
+    static BUG: Cell<Option<InjectedBug>> = const { Cell::new(None) };
 }
 
 /// Marks this thread as simulated until it ends. `disk_delay` returns the duration of the next disk operation.
@@ -51,12 +51,12 @@ pub fn disk_delay() -> Duration {
 }
 
 /// Enables a bug on this thread; `None` disables it.
-pub fn set_flaw(flaw: Option<InjectedBug>) {
-    FLAW.set(flaw);
+pub fn set_bug(bug: Option<InjectedBug>) {
+    BUG.set(bug);
 }
 
 /// Returns whether a bug is enabled on this thread.
 #[must_use]
-pub fn has(flaw: InjectedBug) -> bool {
-    cfg!(debug_assertions) && FLAW.get() == Some(flaw)
+pub fn has(bug: InjectedBug) -> bool {
+    cfg!(debug_assertions) && BUG.get() == Some(bug)
 }

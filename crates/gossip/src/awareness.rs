@@ -18,7 +18,7 @@ impl Awareness {
         self.score
     }
 
-    pub(crate) fn worsen(&mut self, by: u32) {
+    pub(crate) fn increase(&mut self, by: u32) {
         self.score = (self.score + by).min(self.max - 1);
     }
 

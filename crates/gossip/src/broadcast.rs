@@ -16,7 +16,7 @@ type Order = (u32, Reverse<usize>, Reverse<u64>);
 #[derive(Debug, Default)]
 pub(crate) struct BroadcastQueue {
     items: BTreeMap<Order, Item>,
-    places: BTreeMap<u64, Order>,
+    positions: BTreeMap<u64, Order>,
     subjects: BTreeMap<Arc<str>, u64>,
     next: u64,
 }
@@ -39,7 +39,7 @@ impl BroadcastQueue {
         if let Some(subject) = &subject {
             self.subjects.insert(subject.clone(), id);
         }
-        self.places.insert(id, order);
+        self.positions.insert(id, order);
         self.items.insert(order, Item { subject, bytes: bytes.into() });
         if self.items.len() > QUEUE_MESSAGES_MAX
             && let Some((&(_, _, Reverse(last)), _)) = self.items.last_key_value()
@@ -60,7 +60,7 @@ impl BroadcastQueue {
 
     /// Returns whether the message still has transmissions left.
     pub(crate) fn contains(&self, id: BroadcastId) -> bool {
-        self.places.contains_key(&id.0)
+        self.positions.contains_key(&id.0)
     }
 
     /// Takes messages that fit into `free` bytes, with `overhead` bytes added for each, and increments their
@@ -97,13 +97,13 @@ impl BroadcastQueue {
             self.remove(id.0);
         } else if let Some(item) = self.items.remove(&order) {
             let order = (transmits + 1, length, id);
-            self.places.insert(id.0, order);
+            self.positions.insert(id.0, order);
             self.items.insert(order, item);
         }
     }
 
     fn remove(&mut self, id: u64) {
-        let Some(item) = self.places.remove(&id).and_then(|order| self.items.remove(&order)) else {
+        let Some(item) = self.positions.remove(&id).and_then(|order| self.items.remove(&order)) else {
             return;
         };
         if let Some(subject) = item.subject
@@ -137,7 +137,7 @@ mod tests {
         for _ in 0..10 {
             lengths(&mut queue, 1000);
         }
-        assert!(queue.is_empty() && queue.places.is_empty() && queue.subjects.is_empty());
+        assert!(queue.is_empty() && queue.positions.is_empty() && queue.subjects.is_empty());
     }
 
     #[test]

@@ -132,8 +132,8 @@ impl Keyring {
 
     /// Makes this key the primary key, which encrypts messages.
     pub fn make_primary(&mut self, key: &[u8]) -> Result<(), KeyError> {
-        let place = self.keys.iter().position(|known| known.bytes == key).ok_or(KeyError::Unknown)?;
-        let key = self.keys.remove(place);
+        let position = self.keys.iter().position(|known| known.bytes == key).ok_or(KeyError::Unknown)?;
+        let key = self.keys.remove(position);
         self.keys.insert(0, key);
         Ok(())
     }

@@ -45,11 +45,11 @@ pub const QUERIES_MAX: usize = 64;
 /// Maximum size of a sent query in bytes.
 pub const QUERY_BYTES_MAX: usize = 1024;
 /// Maximum number of members that receive a query directly because they have not acknowledged it.
-pub const QUERY_REMINDERS_MAX: usize = 256;
+pub const QUERY_RESENDS_MAX: usize = 256;
 /// Maximum size of a sent query response in bytes.
 pub const QUERY_RESPONSE_BYTES_MAX: usize = 1024;
 /// Maximum number of nodes whose responses to one query are stored.
-pub const QUERY_ANSWERS_MAX: usize = MEMBERS_MAX;
+pub const QUERY_RESPONSES_MAX: usize = MEMBERS_MAX;
 /// Maximum number of concurrent indirect pings on behalf of other members.
 pub const RELAYS_MAX: usize = 1024;
 /// Maximum number of open streams requested by the core.

@@ -12,25 +12,25 @@ pub(crate) struct Suspicion {
     max: Duration,
     /// Number of confirmations that reduce the timeout to `min`.
     wanted: usize,
-    accusers: BTreeSet<String>,
+    reporters: BTreeSet<String>,
 }
 
 impl Suspicion {
     pub(crate) fn new(now: Time, from: &str, wanted: usize, min: Duration, max: Duration) -> Suspicion {
-        Suspicion { started: now, min, max, wanted, accusers: BTreeSet::from([from.to_owned()]) }
+        Suspicion { started: now, min, max, wanted, reporters: BTreeSet::from([from.to_owned()]) }
     }
 
     /// Adds a confirmation. Returns whether `from` is new, in which case the timeout may be shorter and the message
     /// should be forwarded.
     pub(crate) fn confirm(&mut self, from: &str) -> bool {
-        self.accusers.len() <= self.wanted && self.accusers.insert(from.to_owned())
+        self.reporters.len() <= self.wanted && self.reporters.insert(from.to_owned())
     }
 
     pub(crate) fn deadline(&self) -> Time {
         if self.wanted == 0 {
             return self.started + self.min;
         }
-        let confirmations = (self.accusers.len() - 1) as f64;
+        let confirmations = (self.reporters.len() - 1) as f64;
         let share = (confirmations + 1.0).ln() / (self.wanted as f64 + 1.0).ln();
         let span = self.max.saturating_sub(self.min);
         self.started + self.max.saturating_sub(span.mul_f64(share.clamp(0.0, 1.0))).max(self.min)

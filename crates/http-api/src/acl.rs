@@ -219,8 +219,8 @@ pub async fn templates(call: &Call<'_>) -> Answer {
 pub async fn template(call: &Call<'_>) -> Answer {
     let name = suffix(call);
     let unknown = Failure::bad_request(format!("Invalid templated policy Name: {name}"));
-    let answer = query(call, AclQuery::Template { name }).await;
-    answer.map_err(|failure| if failure.message().is_empty() { unknown } else { failure })
+    let response = query(call, AclQuery::Template { name }).await;
+    response.map_err(|failure| if failure.message().is_empty() { unknown } else { failure })
 }
 
 /// `POST /v1/acl/templated-policy/preview/:name`
@@ -244,7 +244,7 @@ pub async fn translate_rules(call: &mut Call<'_>) -> Answer {
 
 /// `GET /v1/acl/rules/translate/:accessor`
 pub async fn translate_token(call: &Call<'_>) -> Answer {
-    match ask(call, AclQuery::Translated { accessor: suffix(call) }).await?.1 {
+    match send_request(call, AclQuery::Translated { accessor: suffix(call) }).await?.1 {
         Json::String(rules) => Ok(Reply::text(StatusCode::OK, rules)),
         other => Reply::json_of(&other),
     }
@@ -256,7 +256,7 @@ pub async fn token_self(call: &Call<'_>) -> Answer {
         Err(failure) if failure.message() == "ACL not found" => {
             Err(Failure::new(StatusCode::FORBIDDEN, "token does not exist: ACL not found"))
         }
-        answer => answer,
+        response => response,
     }
 }
 
@@ -364,7 +364,7 @@ pub async fn replication(call: &Call<'_>) -> Answer {
         let time = copies.iter().map(time).max().unwrap_or_default();
         Timestamp(time.0 - time.0 % 1_000_000_000)
     };
-    let mut shown = serde_json::json!({
+    let mut rendered = serde_json::json!({
         "Enabled": !copies.is_empty(), "Running": !copies.is_empty(),
         "SourceDatacenter": if copies.is_empty() { "" } else { &found.primary_datacenter }, "ReplicationType": kind,
         "ReplicatedIndex": index("acl-policies").unwrap_or(0), "ReplicatedRoleIndex": index("acl-roles").unwrap_or(0),
@@ -373,12 +373,12 @@ pub async fn replication(call: &Call<'_>) -> Answer {
     });
     let failed = copies.iter().filter(|copy| !copy.last_error_message.is_empty()).max_by_key(|copy| copy.last_error);
     if let Some(failed) = failed {
-        shown["LastErrorMessage"] = failed.last_error_message.clone().into();
+        rendered["LastErrorMessage"] = failed.last_error_message.clone().into();
     }
-    Reply::json_of(&shown)
+    Reply::json_of(&rendered)
 }
 
-async fn ask(call: &Call<'_>, query: AclQuery) -> Result<(server::request::ReadMeta, Json), Failure> {
+async fn send_request(call: &Call<'_>, query: AclQuery) -> Result<(server::request::ReadMeta, Json), Failure> {
     let options = call.read_options()?;
     match call.read(options, Query::Acl(query)).await? {
         (meta, Body::Json { json, .. }) => {
@@ -411,7 +411,7 @@ fn missing(object: AclObject) -> Failure {
 /// Performs a write. With `?dry-run`, only returns its effect.
 async fn write(call: &Call<'_>, write: AclWrite) -> Answer {
     let write = if call.query.has("dry-run") { AclWrite::DryRun(Box::new(write)) } else { write };
-    match call.ask(Action::Write(Write::Acl(Box::new(write)))).await? {
+    match call.send_request(Action::Write(Write::Acl(Box::new(write)))).await? {
         Response::Json(json) => Ok(Reply::json(json)),
         other => Err(unexpected(&other)),
     }
@@ -435,11 +435,11 @@ pub async fn list(call: &Call<'_>, object: AclObject) -> Answer {
 
 /// Returns a token with the contents of its policies and roles, and with the default policy of this agent.
 async fn expanded_token(call: &Call<'_>, accessor: String) -> Answer {
-    let (meta, mut token) = ask(call, AclQuery::TokenExpanded { accessor }).await?;
+    let (meta, mut token) = send_request(call, AclQuery::TokenExpanded { accessor }).await?;
     if token.is_null() {
         return Err(missing(AclObject::Token));
     }
-    let settings = call.state.rights.settings();
+    let settings = call.state.acl_resolver.settings();
     token["AgentACLDefaultPolicy"] = if settings.default == acl::Default::Allow { "allow" } else { "deny" }.into();
     token["AgentACLDownPolicy"] = settings.down_policy.as_str().into();
     token["ResolvedByAgent"] = call.state.node_name.as_str().into();
@@ -549,8 +549,8 @@ async fn put(call: &mut Call<'_>, object: AclObject, id: Option<String>) -> Answ
     write(call, change).await
 }
 
-fn decoding_failed(object: AclObject, why: &str) -> Failure {
-    Failure::bad_request(format!("Bad request: {} decoding failed: {why}", object.in_bodies()))
+fn decoding_failed(object: AclObject, reason: &str) -> Failure {
+    Failure::bad_request(format!("Bad request: {} decoding failed: {reason}", object.in_bodies()))
 }
 
 fn parse<T: DeserializeOwned>(object: AclObject, given: Json) -> Result<T, Failure> {
@@ -585,7 +585,7 @@ async fn legacy_set(call: &Call<'_>, given: &Json) -> Answer {
 
 /// `PUT /v1/agent/token/:kind`
 pub async fn set_agent_token(call: &mut Call<'_>) -> Answer {
-    if !call.state.rights.is_enabled() {
+    if !call.state.acl_resolver.is_enabled() {
         return Err(acls_disabled());
     }
     let name = String::from_utf8_lossy(call.path_suffix).into_owned();
@@ -593,8 +593,8 @@ pub async fn set_agent_token(call: &mut Call<'_>) -> Answer {
     let Some(kind) = backend::tokens::Kind::parse(&name) else {
         return Err(Failure::new(StatusCode::NOT_FOUND, format!("Token {name:?} is unknown")));
     };
-    let (rights, token) = (call.state.rights.clone(), Token::new(text_of(&given, "Token")));
-    let set = tokio::task::spawn_blocking(move || rights.tokens().set(kind, token)).await;
+    let (acl_resolver, token) = (call.state.acl_resolver.clone(), Token::new(text_of(&given, "Token")));
+    let set = tokio::task::spawn_blocking(move || acl_resolver.tokens().set(kind, token)).await;
     set.map_err(|error| Failure::internal(error.to_string()))?.map_err(|error| Failure::internal(error.to_string()))?;
     call.state.agent.local.sync_now();
     Ok(Reply::empty(StatusCode::OK))

@@ -34,7 +34,7 @@ pub enum Access {
 pub async fn check(call: &Call<'_>, access: Access) -> Result<(), Failure> {
     let (resource, level) = match access {
         Access::Nothing | Access::Servers | Access::Objects => return Ok(()),
-        Access::AclsEnabled if call.state.rights.is_enabled() => return Ok(()),
+        Access::AclsEnabled if call.state.acl_resolver.is_enabled() => return Ok(()),
         Access::AclsEnabled => return Err(acls_disabled()),
         Access::PeeringEnabled if call.state.has_peering => return Ok(()),
         Access::PeeringEnabled => {
@@ -45,18 +45,18 @@ pub async fn check(call: &Call<'_>, access: Access) -> Result<(), Failure> {
         Access::Operator(level) => (Resource::Operator, level),
         Access::Keyring(level) => (Resource::Keyring, level),
     };
-    let rights = &call.state.rights;
-    if !rights.is_enabled() {
+    let acl_resolver = &call.state.acl_resolver;
+    if !acl_resolver.is_enabled() {
         return Ok(());
     }
     let caller = call.caller().await?;
-    if caller.allows(resource, rights.node().as_str(), level) {
+    if caller.allows(resource, acl_resolver.node().as_str(), level) {
         return Ok(());
     }
     Err(match (resource, level) {
         (Resource::Keyring, Level::Read) => Failure::internal("Reading keyring denied by ACLs"),
         (Resource::Keyring, _) => Failure::internal("Modifying keyring denied due to ACLs"),
-        _ => Failure::from(caller.lacks(resource, rights.node().as_str(), level)),
+        _ => Failure::from(caller.lacks(resource, acl_resolver.node().as_str(), level)),
     })
 }
 

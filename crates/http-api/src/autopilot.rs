@@ -109,7 +109,7 @@ pub async fn usage(call: &mut Call<'_>) -> Answer {
 }
 
 async fn usage_in(call: &Call<'_>, datacenter: &str, stale: bool) -> Result<(ReadMeta, ServiceUsage), Failure> {
-    match call.ask_in(datacenter, Action::Cluster(Cluster::Usage { stale })).await? {
+    match call.send_to(datacenter, Action::Cluster(Cluster::Usage { stale })).await? {
         Response::Usage(meta, usage) => Ok((meta, usage)),
         other => Err(unexpected(&other)),
     }

@@ -50,11 +50,11 @@ impl Call<'_> {
         if !self.query.has("cached") || !self.state.use_cache || is_passed_by {
             return self.catalog_read(options, query).await;
         }
-        self.kept_read(options, query).await
+        self.always_cached_read(options, query).await
     }
 
     /// Like [`Call::catalog_read`], but always uses the cache.
-    pub async fn kept_read(&self, options: ReadOptions, query: Query) -> Answer {
+    pub async fn always_cached_read(&self, options: ReadOptions, query: Query) -> Answer {
         let control = self.cache_control()?;
         let query = self.of_peer(query);
         let key = Key {
@@ -88,7 +88,7 @@ impl Call<'_> {
     }
 
     /// Returns the cached result of a prepared query, if caching is requested and the result is recent enough.
-    pub fn kept_execution(&self, query: &ExecuteQuery) -> Result<Option<Execution>, Failure> {
+    pub fn cached_execution(&self, query: &ExecuteQuery) -> Result<Option<Execution>, Failure> {
         if !self.query.has("cached") || !self.state.use_cache {
             return Ok(None);
         }

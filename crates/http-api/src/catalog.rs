@@ -4,7 +4,7 @@ use model::{Deregistration, NodeName, Registration, ServiceName};
 use serde::Serialize;
 use server::request::{Answer as Rows, Body, Cluster, Form, MeshQuery, Query, Response, Write};
 
-use super::catalog_shapes::{DEREGISTRATION, REGISTRATION};
+use super::catalog_schemas::{DEREGISTRATION, REGISTRATION};
 use super::extract::{Call, unexpected};
 use super::reply::{Answer, Failure, Reply};
 use super::wan_addresses::translated;
@@ -29,7 +29,7 @@ pub async fn deregister(call: &mut Call<'_>) -> Answer {
 pub async fn datacenters(call: &mut Call<'_>) -> Answer {
     call.consistency()?;
     let action = server::request::Action::Cluster(Cluster::Datacenters);
-    match call.ask_in("", action).await? {
+    match call.send_to("", action).await? {
         Response::Names(names) => Reply::json_of(&names),
         other => Err(unexpected(&other)),
     }

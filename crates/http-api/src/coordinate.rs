@@ -42,7 +42,7 @@ fn check_enabled(call: &Call<'_>) -> Result<(), Failure> {
 pub async fn datacenters(call: &mut Call<'_>) -> Answer {
     check_enabled(call)?;
     let action = server::request::Action::Cluster(Cluster::DatacenterCoordinates);
-    match call.ask_in("", action).await? {
+    match call.send_to("", action).await? {
         Response::DatacenterCoordinates(datacenters) => Reply::json_of(&datacenters),
         other => Err(unexpected(&other)),
     }

@@ -101,14 +101,14 @@ pub enum DecodeError {
     #[error("json: unknown field \"{0}\" - {0}s are a Consul Enterprise feature")]
     Enterprise(&'static str),
     /// A value has the wrong type.
-    #[error("json: cannot unmarshal {found} into Go {place} of type {wanted}")]
+    #[error("json: cannot unmarshal {found} into Go {field_path} of type {expected}")]
     Kind {
         /// Actual type.
         found: String,
         /// Path of the value.
-        place: String,
+        field_path: String,
         /// Expected type.
-        wanted: &'static str,
+        expected: &'static str,
     },
     /// A text is not a valid duration.
     #[error(transparent)]
@@ -150,7 +150,7 @@ impl FieldPath {
         let pairs = match node {
             Node::Map(pairs) => pairs,
             Node::Null => Vec::new(),
-            other => return Err(self.wrong(&other, shape.type_name)),
+            other => return Err(self.type_error(&other, shape.type_name)),
         };
         let mut object = Map::new();
         for (name, value) in pairs {
@@ -193,17 +193,17 @@ impl FieldPath {
             (_, Node::Null) => return Ok(None),
             (Shape::Text(_), Node::Text(text)) => Value::String(text.into_owned()),
             (Shape::Bool, Node::Bool(value)) => Value::Bool(value),
-            (Shape::Int(wanted), Node::Number(text)) => match text.parse::<i64>() {
+            (Shape::Int(expected), Node::Number(text)) => match text.parse::<i64>() {
                 Ok(number) => number.into(),
-                Err(_) => return Err(self.misfit(format!("number {text}"), wanted)),
+                Err(_) => return Err(self.type_mismatch(format!("number {text}"), expected)),
             },
             (Shape::Float, Node::Number(text)) => match text.parse::<f64>() {
                 Ok(number) if number.is_finite() => number.into(),
-                _ => return Err(self.misfit(format!("number {text}"), "float64")),
+                _ => return Err(self.type_mismatch(format!("number {text}"), "float64")),
             },
-            (Shape::Uint(wanted), Node::Number(text)) => match text.parse::<u64>() {
+            (Shape::Uint(expected), Node::Number(text)) => match text.parse::<u64>() {
                 Ok(number) => number.into(),
-                Err(_) => return Err(self.misfit(format!("number {text}"), wanted)),
+                Err(_) => return Err(self.type_mismatch(format!("number {text}"), expected)),
             },
             (Shape::Duration, Node::Text(text)) => parse_nanos(&text)?.into(),
             (Shape::Duration, Node::Number(text)) => whole(text).into(),
@@ -224,11 +224,11 @@ impl FieldPath {
             }
             (Shape::Struct(shape), node) => self.object(node, shape)?,
             (Shape::Any, node) => anything(node),
-            (shape, other) => return Err(self.wrong(&other, shape.type_name())),
+            (shape, other) => return Err(self.type_error(&other, shape.type_name())),
         }))
     }
 
-    fn wrong(&self, node: &Node<'_>, wanted: &'static str) -> DecodeError {
+    fn type_error(&self, node: &Node<'_>, expected: &'static str) -> DecodeError {
         let found = match node {
             Node::Null => "null",
             Node::Bool(_) => "bool",
@@ -237,15 +237,15 @@ impl FieldPath {
             Node::List(_) => "array",
             Node::Map(_) => "object",
         };
-        self.misfit(found.to_owned(), wanted)
+        self.type_mismatch(found.to_owned(), expected)
     }
 
-    fn misfit(&self, found: String, wanted: &'static str) -> DecodeError {
-        let place = match self.owner {
+    fn type_mismatch(&self, found: String, expected: &'static str) -> DecodeError {
+        let field_path = match self.owner {
             Some(owner) => format!("struct field {owner}.{}", self.path.join(".")),
             None => "value".to_owned(),
         };
-        DecodeError::Kind { found, place, wanted }
+        DecodeError::Kind { found, field_path, expected }
     }
 }
 

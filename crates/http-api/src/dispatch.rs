@@ -13,7 +13,7 @@ use http::{HeaderMap, Method, Request, StatusCode, Version};
 use telemetry::Timer;
 use telemetry::traces::{Parent, Span};
 
-use super::audited::Record;
+use super::audit_log::Record;
 use super::extract::{Call, Client};
 use super::path::{Path, is_literal, resolve_path, shortest};
 use super::query::Query;
@@ -106,17 +106,17 @@ pub async fn answer(State(state): State<Arc<HttpState>>, request: Request<Body>)
         Ok(query) => query,
         Err(error) => return plain(Err(Failure::bad_request(format!("Bad request: {error}")))).await,
     };
-    let looks =
+    let render_options =
         RenderOptions { pretty: state.pretty_always || query.has("pretty"), gzip: gzip::is_accepted(&head.headers) };
     if let Err(failure) = state.policy.check_blocked(route.pattern) {
-        return dressed(&state, Err(failure), looks).await;
+        return render_with_headers(&state, Err(failure), render_options).await;
     }
     let Some(endpoint) = route.endpoints.iter().find(|endpoint| endpoint.method == head.method) else {
-        let answer = match head.method {
+        let reply = match head.method {
             Method::OPTIONS => Ok(Reply::empty(StatusCode::OK).with_header(http::header::ALLOW, route.allowed())),
             _ => Err(Failure::method_not_allowed(&head.method, route.allowed())),
         };
-        return dressed(&state, answer, looks).await;
+        return render_with_headers(&state, reply, render_options).await;
     };
     let client = head.extensions.get::<Client>().map(|client| client.0);
     let is_discovery = ["/v1/catalog/", "/v1/health/"].iter().any(|family| route.pattern.starts_with(family));
@@ -129,13 +129,13 @@ pub async fn answer(State(state): State<Arc<HttpState>>, request: Request<Body>)
     let started = Instant::now();
     // The span contains neither the path nor the query string, because both may contain secrets.
     let span = Span::of_request(traceparent(&head.headers), || format!("{} {}", head.method, route.pattern));
-    let answer = span.run(permitted(&state, endpoint, &mut call)).await;
+    let reply = span.run(permitted(&state, endpoint, &mut call)).await;
     series_of(endpoint, route.pattern).since(started);
-    count_catalog(route.pattern, answer.is_ok());
-    if let Err(failure) = &answer {
+    count_catalog(route.pattern, reply.is_ok());
+    if let Err(failure) = &reply {
         tracing::debug!(method = %head.method, path = head.uri.path(), ?failure, "request failed");
     }
-    let response = dressed(&state, answer, looks).await;
+    let response = render_with_headers(&state, reply, render_options).await;
     trace(span, &head.method, route.pattern, response.status());
     if let Some(record) = record {
         record.end(response.status());
@@ -167,8 +167,8 @@ fn trace(mut span: Span, method: &Method, route: &'static str, status: StatusCod
 }
 
 /// Renders a response and adds the configured headers.
-async fn dressed(state: &HttpState, answer: Answer, looks: RenderOptions) -> Response {
-    let mut response = render(answer, looks).await;
+async fn render_with_headers(state: &HttpState, reply: Answer, render_options: RenderOptions) -> Response {
+    let mut response = render(reply, render_options).await;
     state.policy.add_headers(response.headers_mut());
     response
 }
@@ -215,8 +215,8 @@ async fn page(ui: &Ui, head: &http::request::Parts, path: &[u8]) -> Response {
     }
 }
 
-async fn plain(answer: Answer) -> Response {
-    render(answer, RenderOptions { pretty: false, gzip: false }).await
+async fn plain(response: Answer) -> Response {
+    render(response, RenderOptions { pretty: false, gzip: false }).await
 }
 
 #[cfg(test)]

@@ -91,12 +91,12 @@ impl Call<'_> {
         };
         let given = self.query.get("token").filter(|token| !token.is_empty());
         let secret = given.or_else(|| header("x-consul-token").filter(|token| !token.is_empty())).or_else(bearer);
-        secret.map_or_else(|| self.state.rights.tokens().default_token(), Token::new)
+        secret.map_or_else(|| self.state.acl_resolver.tokens().default_token(), Token::new)
     }
 
     /// Returns the permissions of the caller, for requests that this agent answers itself.
     pub async fn caller(&self) -> Result<Caller, Failure> {
-        Ok(self.state.rights.caller(&self.token()).await?)
+        Ok(self.state.acl_resolver.caller(&self.token()).await?)
     }
 
     /// Returns the options of a read with a JSON response.
@@ -208,12 +208,12 @@ impl Call<'_> {
     }
 
     /// Sends a request to the servers of the datacenter in `?dc`, with the caller's token.
-    pub async fn ask(&self, action: Action) -> Result<Response, Failure> {
-        self.ask_in(self.query.text("dc"), action).await
+    pub async fn send_request(&self, action: Action) -> Result<Response, Failure> {
+        self.send_to(self.query.text("dc"), action).await
     }
 
     /// Sends a request to the servers of a datacenter; empty for the agent's own.
-    pub async fn ask_in(&self, datacenter: &str, action: Action) -> Result<Response, Failure> {
+    pub async fn send_to(&self, datacenter: &str, action: Action) -> Result<Response, Failure> {
         let request = Request { datacenter: datacenter.to_owned(), token: self.token(), action };
         Ok(self.state.backend.call(request).await?)
     }
@@ -231,7 +231,7 @@ impl Call<'_> {
 
     /// Reads the replicated state.
     pub async fn read(&self, options: ReadOptions, query: Question) -> Result<(ReadMeta, Rows), Failure> {
-        match self.ask(Action::Read(options, self.of_peer(query))).await? {
+        match self.send_request(Action::Read(options, self.of_peer(query))).await? {
             Response::Read(mut meta, body) => {
                 // Do not reveal to requests without a token that results were filtered.
                 meta.is_filtered &= !self.token().secret().is_empty();
@@ -280,7 +280,7 @@ impl Call<'_> {
 
     /// Sends a write to the servers of a datacenter.
     pub async fn write_in(&self, datacenter: &str, write: Write) -> Result<bool, Failure> {
-        match self.ask_in(datacenter, Action::Write(write)).await? {
+        match self.send_to(datacenter, Action::Write(write)).await? {
             Response::Written(done) => Ok(done),
             Response::Locked { .. } => Ok(true),
             other => Err(unexpected(&other)),
@@ -289,7 +289,7 @@ impl Call<'_> {
 
     /// Sends a request about the cluster to the servers.
     pub async fn cluster(&self, question: Cluster) -> Result<Response, Failure> {
-        self.ask(Action::Cluster(question)).await
+        self.send_request(Action::Cluster(question)).await
     }
 
     /// Reads the body, up to [`BODY_BYTES_MAX`].

@@ -177,9 +177,12 @@ mod tests {
 
     #[test]
     fn a_processor_is_read_from_its_block() {
-        let shown =
+        let rendered =
             processor("processor\t: 3\nvendor_id\t: X\ncpu MHz\t\t: 2596.1\ncache size\t: 1024 KB\nflags\t: a b");
-        assert_eq!((&shown["cpu"], &shown["mhz"], &shown["cacheSize"]), (&json!(3), &json!(2596.1), &json!(1024)));
-        assert_eq!(shown["flags"], json!(["a", "b"]));
+        assert_eq!(
+            (&rendered["cpu"], &rendered["mhz"], &rendered["cacheSize"]),
+            (&json!(3), &json!(2596.1), &json!(1024))
+        );
+        assert_eq!(rendered["flags"], json!(["a", "b"]));
     }
 }

@@ -66,7 +66,7 @@ fn options(call: &Call<'_>) -> Result<(u8, bool), Failure> {
 /// Runs the operation on the LAN pools of all other datacenters concurrently, through their servers.
 async fn in_other_datacenters(call: &Call<'_>, operation: KeyOperation, key: &str, relay_factor: u8) -> Vec<KeyReport> {
     // The local datacenter is always included.
-    let mut names = match call.ask_in("", Action::Cluster(Cluster::Datacenters)).await {
+    let mut names = match call.send_to("", Action::Cluster(Cluster::Datacenters)).await {
         Ok(Response::Names(names)) => names,
         _ => Vec::new(),
     };
@@ -74,12 +74,13 @@ async fn in_other_datacenters(call: &Call<'_>, operation: KeyOperation, key: &st
     names.sort();
     let reports = names.into_iter().map(|datacenter| async move {
         let question = Cluster::Keys { operation, key: key.to_owned(), relay_factor };
-        let told = match call.ask_in(&datacenter, Action::Cluster(question)).await {
+        let result = match call.send_to(&datacenter, Action::Cluster(question)).await {
             Ok(Response::Json(json)) => serde_json::from_slice::<WireReport>(&json).map_err(|error| error.to_string()),
             Ok(other) => Err(unexpected(&other).message().to_string()),
             Err(failure) => Err(failure.message().to_string()),
         };
-        told.map_or_else(|error| KeyReport { datacenter, error: Some(error), ..KeyReport::default() }, KeyReport::from)
+        result
+            .map_or_else(|error| KeyReport { datacenter, error: Some(error), ..KeyReport::default() }, KeyReport::from)
     });
     futures::future::join_all(reports).await
 }

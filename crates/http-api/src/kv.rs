@@ -134,7 +134,7 @@ pub async fn delete(call: &mut Call<'_>) -> Answer {
 }
 
 async fn change(call: &Call<'_>, change: KvChange) -> Answer {
-    match call.ask(Action::Write(Write::Kv(change))).await? {
+    match call.send_request(Action::Write(Write::Kv(change))).await? {
         Response::Written(done) => Ok(Reply::boolean(done)),
         Response::Locked { fencing_token } => Ok(Reply::boolean(true).with_fencing_token(fencing_token)),
         other => Err(unexpected(&other)),
@@ -166,7 +166,7 @@ fn ttl(call: &Call<'_>) -> Result<u64, Failure> {
 
 /// Parses a duration in nanoseconds.
 pub fn parse_ttl(text: &str) -> Result<u64, Failure> {
-    let wrong = |why: &str| Failure::bad_request(format!("Invalid ttl {text:?}: {why}"));
+    let wrong = |reason: &str| Failure::bad_request(format!("Invalid ttl {text:?}: {reason}"));
     let nanos = parse_nanos(text).map_err(|error| wrong(&error.to_string()))?;
     match u64::try_from(nanos) {
         Ok(nanos) if nanos > 0 => Ok(nanos),

@@ -8,12 +8,12 @@
 mod accept;
 mod acl;
 pub mod agent;
-mod audited;
+mod audit_log;
 mod authorize;
 mod autopilot;
 mod cached;
 mod catalog;
-mod catalog_shapes;
+mod catalog_schemas;
 pub mod control;
 mod coordinate;
 pub mod decode;
@@ -51,7 +51,7 @@ mod standalone;
 mod status;
 mod stream;
 mod txn;
-mod txn_shapes;
+mod txn_schemas;
 mod ui;
 mod wan_addresses;
 
@@ -63,7 +63,7 @@ use std::sync::Arc;
 
 use backend::Backend;
 use backend::acl_resolver::AclResolver;
-use backend::cache::AnswerCache;
+use backend::cache::ResponseCache;
 use backend::leaf_certificates::LeafCertCache;
 use backend::query_cache::QueryCache;
 use model::NodeName;
@@ -87,7 +87,7 @@ pub struct HttpState {
     /// State of the agent for its own endpoints.
     pub agent: Arc<AgentContext>,
     /// ACL resolution and tokens of this agent.
-    pub rights: AclResolver,
+    pub acl_resolver: AclResolver,
     /// Datacenter of this agent.
     pub datacenter: String,
     /// DNS domain without a trailing dot.
@@ -95,7 +95,7 @@ pub struct HttpState {
     /// Node name of this agent, for `?near=_agent`.
     pub node_name: NodeName,
     /// Cache of responses for `?cached`.
-    pub cache: Arc<AnswerCache>,
+    pub cache: Arc<ResponseCache>,
     /// Cache of executed prepared queries for `?cached`.
     pub executions: QueryCache,
     /// Enable `?cached`.

@@ -35,7 +35,7 @@ pub const BACKLOG: i32 = 1024;
 /// Maximum file size of a custom web UI (`ui_dir`) in bytes.
 pub const UI_FILE_BYTES_MAX: u64 = 16 << 20;
 /// Timeout for requests to Prometheus for the web UI.
-pub const UI_FIGURES_MAX: Duration = Duration::from_secs(10);
+pub const METRICS_PROXY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum size of a compressed body in bytes; compressing smaller ones does not save enough.
 pub const GZIP_BYTES_MIN: usize = 1024;
 /// Maximum size of a body that is compressed on the connection's thread, in bytes.
@@ -56,7 +56,7 @@ pub const STREAM_FRAMES_MAX: usize = 64;
 /// Time after which a stream is closed if its client reads nothing while events are waiting.
 pub const STREAM_STALL_MAX: Duration = Duration::from_secs(30);
 /// Maximum silence of a stream, after which it sends a keep-alive comment.
-pub const STREAM_PULSE: Duration = Duration::from_secs(15);
+pub const STREAM_KEEPALIVE: Duration = Duration::from_secs(15);
 
 /// Configurable limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

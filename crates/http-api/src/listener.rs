@@ -41,13 +41,13 @@ pub async fn serve(
     stop: CancellationToken,
 ) -> io::Result<()> {
     let router = Router::new().fallback(dispatch::answer).with_state(state);
-    let waits = Waits { head: HEAD_WAIT, stop: STOP_WAIT };
+    let waits = Timeouts { head: HEAD_WAIT, stop: STOP_WAIT };
     Server::new(router, limiter, waits, stop).run(listeners).await
 }
 
 /// Timeouts of the HTTP server.
 #[derive(Clone, Copy)]
-struct Waits {
+struct Timeouts {
     /// Timeout for a request head.
     head: Duration,
     /// Timeout for requests in progress after the server was stopped.
@@ -59,7 +59,7 @@ struct Server {
     router: Router,
     connections: Arc<Semaphore>,
     limiter: Arc<ConnectionLimiter>,
-    waits: Waits,
+    waits: Timeouts,
     tasks: TaskTracker,
     /// Stops accepting connections and waits for requests in progress.
     stop: CancellationToken,
@@ -68,7 +68,7 @@ struct Server {
 }
 
 impl Server {
-    fn new(router: Router, limiter: Arc<ConnectionLimiter>, waits: Waits, stop: CancellationToken) -> Self {
+    fn new(router: Router, limiter: Arc<ConnectionLimiter>, waits: Timeouts, stop: CancellationToken) -> Self {
         Self {
             router,
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
@@ -106,7 +106,7 @@ impl Server {
             };
             match accepted {
                 Ok(accepted) => {
-                    self.tasks.spawn(self.clone().attend(accepted, permit));
+                    self.tasks.spawn(self.clone().serve_accepted(accepted, permit));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept an HTTP connection");
@@ -116,11 +116,11 @@ impl Server {
         }
     }
 
-    async fn attend(self, accepted: Accepted, permit: OwnedSemaphorePermit) {
+    async fn serve_accepted(self, accepted: Accepted, permit: OwnedSemaphorePermit) {
         let _permit = permit;
         match accepted {
             // Unix sockets are protected by their permissions and have no client address for the connection limit.
-            Accepted::Unix(stream) => self.converse_until_cut(stream, None).await,
+            Accepted::Unix(stream) => self.serve_until_shutdown(stream, None).await,
             Accepted::Tcp(stream, peer, tls) => {
                 let Some(_permit) = self.limiter.take(peer.ip()) else {
                     // The rejection is not encrypted even if TLS is enabled, because a handshake would be too
@@ -132,30 +132,30 @@ impl Server {
                     tracing::debug!(%error, %peer, "cannot set TCP_NODELAY");
                 }
                 match tls {
-                    None => self.converse_until_cut(stream, Some(peer)).await,
+                    None => self.serve_until_shutdown(stream, Some(peer)).await,
                     // Boxed, because a TLS connection needs five times the memory, which would otherwise be reserved
                     // for all connections.
-                    Some(tls) => Box::pin(self.converse_with_tls(stream, peer, &tls)).await,
+                    Some(tls) => Box::pin(self.serve_tls(stream, peer, &tls)).await,
                 }
             }
         }
     }
 
-    async fn converse_with_tls(&self, stream: TcpStream, peer: SocketAddr, tls: &AgentTls) {
+    async fn serve_tls(&self, stream: TcpStream, peer: SocketAddr, tls: &AgentTls) {
         match tls.accept_https(stream).await {
-            Ok(stream) => self.converse_until_cut(stream, Some(peer)).await,
+            Ok(stream) => self.serve_until_shutdown(stream, Some(peer)).await,
             Err(reason) => tracing::debug!(reason, %peer, "TLS handshake failed"),
         }
     }
 
-    async fn converse_until_cut<S: Wire>(&self, stream: S, peer: Option<SocketAddr>) {
+    async fn serve_until_shutdown<S: Wire>(&self, stream: S, peer: Option<SocketAddr>) {
         tokio::select! {
             () = self.cut.cancelled() => {}
-            () = self.converse(stream, peer) => {}
+            () = self.serve_connection(stream, peer) => {}
         }
     }
 
-    async fn converse<S: Wire>(&self, stream: S, peer: Option<SocketAddr>) {
+    async fn serve_connection<S: Wire>(&self, stream: S, peer: Option<SocketAddr>) {
         let router = self.router.clone();
         let service = service_fn(move |mut request: Request<Incoming>| {
             if let Some(peer) = peer {

@@ -9,7 +9,7 @@ use http::header::{HeaderName, HeaderValue};
 use tokio::time::timeout;
 
 use super::extract::Call;
-use super::limits::UI_FIGURES_MAX;
+use super::limits::METRICS_PROXY_TIMEOUT;
 use super::reply::{Answer, Failure, Reply};
 
 /// Parameters of this agent, which are not forwarded because they may contain the caller's token.
@@ -69,9 +69,9 @@ pub async fn answer(call: &mut Call<'_>) -> Answer {
     let path = call.name("Missing path")?;
     let url = metrics_proxy.address(&path, &call.query.to_text_without(&OWN))?;
     let asked = fetch::json(&url, "", Credential::Headers(&metrics_proxy.headers), Sent::Nothing);
-    let late = |_| Err(format!("no answer within {} seconds", UI_FIGURES_MAX.as_secs()));
-    let found = timeout(UI_FIGURES_MAX, asked).await.unwrap_or_else(late);
-    let found = found.map_err(|why| Failure::new(StatusCode::BAD_GATEWAY, format!("Prometheus: {why}")))?;
+    let late = |_| Err(format!("no answer within {} seconds", METRICS_PROXY_TIMEOUT.as_secs()));
+    let found = timeout(METRICS_PROXY_TIMEOUT, asked).await.unwrap_or_else(late);
+    let found = found.map_err(|reason| Failure::new(StatusCode::BAD_GATEWAY, format!("Prometheus: {reason}")))?;
     Ok(Reply::json(Bytes::from(found.to_string())))
 }
 

@@ -56,18 +56,18 @@ fn is_clean(path: &[u8]) -> bool {
 
 /// Returns the shortest equivalent path, with its trailing slash.
 fn clean(path: &[u8]) -> Vec<u8> {
-    let mut kept: Vec<&[u8]> = Vec::new();
+    let mut retained: Vec<&[u8]> = Vec::new();
     for segment in path.split(|byte| *byte == b'/') {
         match segment {
             b"" | b"." => {}
             b".." => {
-                kept.pop();
+                retained.pop();
             }
-            _ => kept.push(segment),
+            _ => retained.push(segment),
         }
     }
     let mut out = Vec::with_capacity(path.len());
-    for segment in &kept {
+    for segment in &retained {
         out.push(b'/');
         out.extend_from_slice(segment);
     }

@@ -88,7 +88,7 @@ static QUERY: Struct = Struct {
 #[serde(rename_all = "PascalCase")]
 struct WithQueryMeta<'a, T> {
     #[serde(flatten)]
-    answer: &'a T,
+    response: &'a T,
     index: u64,
     last_contact: u64,
     known_leader: bool,
@@ -96,7 +96,7 @@ struct WithQueryMeta<'a, T> {
 }
 
 impl<'a, T: Serialize> WithQueryMeta<'a, T> {
-    fn reply(answer: &'a T, meta: &ReadMeta) -> Answer {
+    fn reply(response: &'a T, meta: &ReadMeta) -> Answer {
         let consistency_level = match meta.consistency {
             Consistency::Stale => "stale",
             Consistency::Default => "leader",
@@ -104,7 +104,7 @@ impl<'a, T: Serialize> WithQueryMeta<'a, T> {
         };
         // Consul encodes this field as a Go duration, in nanoseconds.
         let last_contact = meta.last_contact_ms * 1_000_000;
-        let facts = Self { answer, index: 0, last_contact, known_leader: meta.known_leader, consistency_level };
+        let facts = Self { response, index: 0, last_contact, known_leader: meta.known_leader, consistency_level };
         let meta = ReadMeta { index: 1, ..*meta };
         Ok(Reply::json_of(&facts)?.with_read(&meta).with_consistency(&meta))
     }
@@ -123,9 +123,9 @@ pub async fn create(call: &mut Call<'_>) -> Answer {
         return Err(Failure::internal("ID must be empty when creating a new prepared query"));
     }
     query.id = Uuid::new_v4().to_string();
-    let answer = serde_json::json!({"ID": query.id});
+    let response = serde_json::json!({"ID": query.id});
     change(call, QueryChange::Create(query)).await?;
-    Reply::json_of(&answer)
+    Reply::json_of(&response)
 }
 
 /// Returns a query, its explanation, or its result.
@@ -203,7 +203,7 @@ async fn execute(call: &Call<'_>, id_or_name: &str) -> Answer {
     options.form = Form::Rows;
     let limit = match call.query.text("limit") {
         "" => 0,
-        text => parse_limit(text).map_err(|why| Failure::internal(format!("Bad limit: {why}")))?,
+        text => parse_limit(text).map_err(|reason| Failure::internal(format!("Bad limit: {reason}")))?,
     };
     let connect = match call.query.text("connect") {
         "" => false,
@@ -219,10 +219,10 @@ async fn execute(call: &Call<'_>, id_or_name: &str) -> Answer {
     let asker = QuerySource { near, agent, ip };
     let id_or_name = id_or_name.to_owned();
     let wanted = ExecuteQuery { id_or_name, limit, connect, asker, seed: rand::random() };
-    if let Some(kept) = call.kept_execution(&wanted)? {
+    if let Some(cached) = call.cached_execution(&wanted)? {
         // The header contains the requested consistency mode.
-        let meta = ReadMeta { consistency: options.consistency, ..kept.meta };
-        return Ok(mark_hit(WithQueryMeta::reply(&*kept.found, &meta)?, kept.at.elapsed()));
+        let meta = ReadMeta { consistency: options.consistency, ..cached.meta };
+        return Ok(mark_hit(WithQueryMeta::reply(&*cached.found, &meta)?, cached.at.elapsed()));
     }
     let query = Query::ExecuteQuery(wanted.clone());
     let (meta, body) = call.read(options, query).await.map_err(Failure::with_read_headers_unless_missing)?;

@@ -256,16 +256,16 @@ pub struct RenderOptions {
 }
 
 /// Converts a result to an HTTP response.
-pub async fn render(answer: Answer, looks: RenderOptions) -> Response {
-    match answer {
-        Ok(reply) => render_reply(reply, looks).await,
+pub async fn render(response: Answer, render_options: RenderOptions) -> Response {
+    match response {
+        Ok(reply) => render_reply(reply, render_options).await,
         Err(failure) => render_failure(failure),
     }
 }
 
-async fn render_reply(reply: Reply, looks: RenderOptions) -> Response {
+async fn render_reply(reply: Reply, render_options: RenderOptions) -> Response {
     let (body, is_compressed) = match reply.body {
-        Payload::Whole(body) => render_body(body, reply.content, looks).await,
+        Payload::Whole(body) => render_body(body, reply.content, render_options).await,
         Payload::Stream(body) => (body, false),
     };
     let mut response = Response::new(body);
@@ -293,11 +293,11 @@ async fn render_reply(reply: Reply, looks: RenderOptions) -> Response {
 }
 
 /// Returns the encoded body, and whether it is compressed.
-async fn render_body(mut body: Bytes, content: Content, looks: RenderOptions) -> (Body, bool) {
-    if looks.pretty && content == Content::Json {
+async fn render_body(mut body: Bytes, content: Content, render_options: RenderOptions) -> (Body, bool) {
+    if render_options.pretty && content == Content::Json {
         body = render_pretty(&body).into();
     }
-    let compressed = if looks.gzip { gzip::compress(&body).await } else { None };
+    let compressed = if render_options.gzip { gzip::compress(&body).await } else { None };
     let is_compressed = compressed.is_some();
     (Body::from(compressed.unwrap_or(body)), is_compressed)
 }

@@ -71,7 +71,7 @@ pub async fn create(call: &mut Call<'_>) -> Answer {
 }
 
 fn read_session(body: &[u8], own_node: &NodeName) -> Result<Session, Failure> {
-    let failed = |why: &dyn std::fmt::Display| Failure::bad_request(format!("Request decode failed: {why}"));
+    let failed = |reason: &dyn std::fmt::Display| Failure::bad_request(format!("Request decode failed: {reason}"));
     let given: CreateFields = if body.is_empty() {
         CreateFields::default()
     } else {

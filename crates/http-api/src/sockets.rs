@@ -81,7 +81,7 @@ pub fn bind(addresses: &[SocketAddr], tls: Option<&Arc<AgentTls>>) -> Result<Vec
 ///
 /// # Errors
 /// If a path cannot be bound, or its owner or permissions cannot be set.
-pub fn bind_unix(paths: &[PathBuf], looks: &UnixSockets) -> Result<Vec<Listener>, BindError> {
+pub fn bind_unix(paths: &[PathBuf], render_options: &UnixSockets) -> Result<Vec<Listener>, BindError> {
     let open = |path: &Path| -> io::Result<Listener> {
         if std::os::unix::net::UnixStream::connect(path).is_ok() {
             return Err(io::Error::new(io::ErrorKind::AddrInUse, "another process listens there"));
@@ -95,12 +95,12 @@ pub fn bind_unix(paths: &[PathBuf], looks: &UnixSockets) -> Result<Vec<Listener>
         }
         let listener = std::os::unix::net::UnixListener::bind(path)?;
         let file = SocketFile(path.to_owned());
-        let user = number(&looks.user, "/etc/passwd")?;
-        let group = number(&looks.group, "/etc/group")?;
+        let user = number(&render_options.user, "/etc/passwd")?;
+        let group = number(&render_options.group, "/etc/group")?;
         if user.is_some() || group.is_some() {
             chown(path, user, group)?;
         }
-        if let Some(mode) = looks.mode {
+        if let Some(mode) = render_options.mode {
             std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
         }
         Ok(Listener::Unix(listener, file))
@@ -188,18 +188,18 @@ mod tests {
 
     #[test]
     fn a_socket_replaces_a_dead_one_and_leaves_everything_else_alone() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let path = folder.path().join("http.sock");
-        let looks = UnixSockets { mode: Some(0o640), ..UnixSockets::default() };
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let path = dir.path().join("http.sock");
+        let render_options = UnixSockets { mode: Some(0o640), ..UnixSockets::default() };
         drop(std::os::unix::net::UnixListener::bind(&path).expect("a socket nobody serves any more"));
-        let open = bind_unix(std::slice::from_ref(&path), &looks).expect("the dead one is replaced");
+        let open = bind_unix(std::slice::from_ref(&path), &render_options).expect("the dead one is replaced");
         assert_eq!(std::fs::metadata(&path).expect("there").permissions().mode() & 0o777, 0o640);
-        let error = bind_unix(std::slice::from_ref(&path), &looks).expect_err("somebody listens");
+        let error = bind_unix(std::slice::from_ref(&path), &render_options).expect_err("somebody listens");
         assert!(error.to_string().contains("another process listens there"), "{error}");
         drop(open);
         assert!(!path.exists(), "removed at the end");
         std::fs::write(&path, "precious").expect("written");
-        bind_unix(std::slice::from_ref(&path), &looks).expect_err("a file is in the way");
+        bind_unix(std::slice::from_ref(&path), &render_options).expect_err("a file is in the way");
         assert_eq!(std::fs::read_to_string(&path).expect("still there"), "precious");
     }
 

@@ -10,7 +10,7 @@ use http_api::agent::{AgentContext, Identity, StatGroups};
 use http_api::control::{ControlHandle, ControlRequest};
 use http_api::{HttpState, Limits};
 use local::events::Events;
-use local::{LocalAgent, Settings};
+use local::{LocalAgent, LocalSettings};
 use model::{Node, TextMap};
 use rpc::directory::Directory;
 use rpc::pool::ConnectionPool;
@@ -30,14 +30,14 @@ impl StandaloneAgent {
     /// Starts the agent, with gossip on a free port of the loopback interface.
     pub async fn start() -> Self {
         let node = Node { node: "n1".into(), meta: Some(TextMap::new()), ..Node::default() };
-        let settings = Settings {
+        let settings = LocalSettings {
             node,
             script_checks: false,
             local_script_checks: true,
             check_update_interval: Duration::from_secs(300),
             check_output_max_size: 16,
             discard_check_output: false,
-            ..Settings::default()
+            ..LocalSettings::default()
         };
         let local = LocalAgent::open(settings, None, &[], &[], None).await.expect("nothing to load");
         let lan = Pool::start(alone()).await.expect("loopback can be bound");
@@ -65,7 +65,7 @@ impl StandaloneAgent {
         };
         let backend = Backend::new(Arc::new(Router::new("dc1", connections, directory)));
         let state = HttpState {
-            rights: AclResolver::off(backend.clone()),
+            acl_resolver: AclResolver::off(backend.clone()),
             backend,
             agent: Arc::new(context),
             datacenter: "dc1".to_owned(),

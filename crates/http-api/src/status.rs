@@ -26,8 +26,8 @@ pub async fn peers(call: &mut Call<'_>) -> Answer {
 
 /// Returns 200 if this agent knows a leader, otherwise 503 with the reason. For readiness probes; not in Consul.
 pub async fn ready(call: &mut Call<'_>) -> Answer {
-    let unready = |why: String| Reply::text(StatusCode::SERVICE_UNAVAILABLE, why);
-    Ok(match call.ask_in("", Action::Cluster(Cluster::Leader)).await {
+    let unready = |reason: String| Reply::text(StatusCode::SERVICE_UNAVAILABLE, reason);
+    Ok(match call.send_to("", Action::Cluster(Cluster::Leader)).await {
         Ok(Response::Leader(address)) if !address.is_empty() => Reply::text(StatusCode::OK, "ready"),
         Ok(_) => unready("no leader is known".to_owned()),
         Err(failure) => unready(format!("no server responded: {}", failure.message())),

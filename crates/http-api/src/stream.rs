@@ -22,7 +22,7 @@ use server::request::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::extract::{Call, parse_u64, unexpected};
-use super::limits::{STREAM_FRAMES_MAX, STREAM_PULSE, STREAM_ROWS_MAX, STREAM_STALL_MAX};
+use super::limits::{STREAM_FRAMES_MAX, STREAM_KEEPALIVE, STREAM_ROWS_MAX, STREAM_STALL_MAX};
 use super::reply::{Answer, Failure, Reply};
 
 /// Streams the changes of the keys with a prefix.
@@ -55,16 +55,16 @@ where
     W: Future<Output = Result<(), End>> + Send + 'static,
 {
     let (sender, receiver) = mpsc::channel(STREAM_FRAMES_MAX);
-    let (say_why, why) = oneshot::channel();
+    let (reason_sender, cause) = oneshot::channel();
     let watch = watch(Frames { sender });
     tokio::spawn(async move {
         if let Err(End::Because(reason)) = watch.await {
             // The client may have disconnected.
-            drop(say_why.send(reason));
+            drop(reason_sender.send(reason));
         }
     });
     let frames = stream::unfold(receiver, async |mut receiver| Some((receiver.recv().await?, receiver)));
-    let last = stream::once(why).filter_map(async |why| Some(frame("end", None, &json!({"Reason": why.ok()?}))));
+    let last = stream::once(cause).filter_map(async |cause| Some(frame("end", None, &json!({"Reason": cause.ok()?}))));
     let body = HttpBody::from_stream(frames.chain(last).map(Ok::<Bytes, std::convert::Infallible>));
     let reply = Reply::stream(HeaderValue::from_static("text/event-stream"), body);
     Ok(reply.with_header(CACHE_CONTROL, HeaderValue::from_static("no-cache")))
@@ -141,7 +141,7 @@ impl Source {
         let options = ReadOptions {
             consistency: self.consistency,
             min_index,
-            wait_ms: u64::try_from(STREAM_PULSE.as_millis()).unwrap_or(u64::MAX),
+            wait_ms: u64::try_from(STREAM_KEEPALIVE.as_millis()).unwrap_or(u64::MAX),
             filter: self.filter.clone(),
             form: Form::Rows,
             ..ReadOptions::default()

@@ -3,7 +3,7 @@
 use base64::engine::general_purpose::STANDARD;
 use base64::{DecodeError, Engine as _};
 use http::StatusCode;
-use model::{Blob, ObjectVerb, TxnAnswer, TxnOp, TxnRead, TxnResult};
+use model::{Blob, ObjectVerb, TxnOp, TxnRead, TxnResponse, TxnResult};
 use serde_json::{Value, json};
 use server::request::{
     Action, Answer as Rows, Body, Form, KvChange, KvVerb, Query, ReadMeta, ReadOptions, Response, Write,
@@ -12,29 +12,29 @@ use server::request::{
 use super::decode::decode_shape;
 use super::extract::{Call, unexpected};
 use super::reply::{Answer, Failure, Reply};
-use super::txn_shapes::{CheckOperation, KvOperation, NodeOperation, OPERATIONS, Operation, ServiceOperation};
+use super::txn_schemas::{CheckOperation, KvOperation, NodeOperation, OPERATIONS, Operation, ServiceOperation};
 
 /// `PUT`: runs a transaction. A read-only transaction is a read with the requested consistency mode.
 pub async fn put(call: &mut Call<'_>) -> Answer {
     let operations = read_operations(call).await?;
-    let looks: Option<Vec<TxnRead>> = operations.iter().map(as_look).collect();
-    let Some(operations_of_read) = looks else {
-        return match call.ask(Action::Write(Write::Txn(operations))).await? {
-            Response::Txn(answer) => reply(&answer, None),
+    let reads: Option<Vec<TxnRead>> = operations.iter().map(as_read).collect();
+    let Some(operations_of_read) = reads else {
+        return match call.send_request(Action::Write(Write::Txn(operations))).await? {
+            Response::Txn(response) => reply(&response, None),
             other => Err(unexpected(&other)),
         };
     };
     let (consistency, max_stale_ms) = call.consistency()?;
     let options = ReadOptions { consistency, max_stale_ms, form: Form::Rows, ..ReadOptions::default() };
     match call.read(options, Query::Txn { operations: operations_of_read }).await? {
-        (meta, Body::Rows(Rows::Txn(answer))) => reply(&answer, Some(&meta)),
+        (meta, Body::Rows(Rows::Txn(response))) => reply(&response, Some(&meta)),
         _ => Err(Failure::internal("unexpected rows from the server in place of a transaction")),
     }
 }
 
-fn as_look(operation: &TxnOp) -> Option<TxnRead> {
+fn as_read(operation: &TxnOp) -> Option<TxnRead> {
     match operation {
-        TxnOp::Look(look) => Some(look.clone()),
+        TxnOp::Read(read) => Some(read.clone()),
         TxnOp::Kv(_) | TxnOp::Node { .. } | TxnOp::Service { .. } | TxnOp::Check { .. } => None,
     }
 }
@@ -95,12 +95,12 @@ fn convert_kv(operation: KvOperation, value_max: usize) -> Result<TxnOp, Failure
         "delete" => KvVerb::Delete,
         "delete-cas" => KvVerb::DeleteCas,
         "delete-tree" => KvVerb::DeleteTree,
-        "get" => return Ok(TxnOp::Look(TxnRead::KvGet { key })),
-        "get-or-empty" => return Ok(TxnOp::Look(TxnRead::KvGetOrEmpty { key })),
-        "get-tree" => return Ok(TxnOp::Look(TxnRead::KvTree { prefix: key })),
-        "check-index" => return Ok(TxnOp::Look(TxnRead::KvIndex { key, index })),
-        "check-session" => return Ok(TxnOp::Look(TxnRead::KvSession { key, session })),
-        "check-not-exists" => return Ok(TxnOp::Look(TxnRead::KvAbsent { key })),
+        "get" => return Ok(TxnOp::Read(TxnRead::KvGet { key })),
+        "get-or-empty" => return Ok(TxnOp::Read(TxnRead::KvGetOrEmpty { key })),
+        "get-tree" => return Ok(TxnOp::Read(TxnRead::KvTree { prefix: key })),
+        "check-index" => return Ok(TxnOp::Read(TxnRead::KvIndex { key, index })),
+        "check-session" => return Ok(TxnOp::Read(TxnRead::KvSession { key, session })),
+        "check-not-exists" => return Ok(TxnOp::Read(TxnRead::KvAbsent { key })),
         verb => return Ok(refused("KV", verb)),
     };
     let value = Blob::new(value);
@@ -112,7 +112,7 @@ fn convert_node(operation: NodeOperation) -> TxnOp {
     let node = operation.node;
     match object_verb(&operation.verb) {
         Some(verb) => TxnOp::Node { verb, node },
-        None if operation.verb == "get" => TxnOp::Look(TxnRead::Node { id: node.id, node: node.node }),
+        None if operation.verb == "get" => TxnOp::Read(TxnRead::Node { id: node.id, node: node.node }),
         None => refused("Node", &operation.verb),
     }
 }
@@ -121,7 +121,7 @@ fn convert_service(operation: ServiceOperation) -> TxnOp {
     let ServiceOperation { verb, node, service } = operation;
     match object_verb(&verb) {
         Some(verb) => TxnOp::Service { verb, node, service },
-        None if verb == "get" => TxnOp::Look(TxnRead::Service { node, id: service.id }),
+        None if verb == "get" => TxnOp::Read(TxnRead::Service { node, id: service.id }),
         None => refused("Service", &verb),
     }
 }
@@ -130,7 +130,7 @@ fn convert_check(operation: CheckOperation) -> TxnOp {
     let check = operation.check;
     match object_verb(&operation.verb) {
         Some(verb) => TxnOp::Check { verb, check },
-        None if operation.verb == "get" => TxnOp::Look(TxnRead::Check { node: check.node, id: check.check_id }),
+        None if operation.verb == "get" => TxnOp::Read(TxnRead::Check { node: check.node, id: check.check_id }),
         None => refused("Check", &operation.verb),
     }
 }
@@ -146,7 +146,7 @@ fn object_verb(verb: &str) -> Option<ObjectVerb> {
 }
 
 fn refused(family: &str, verb: &str) -> TxnOp {
-    TxnOp::Look(TxnRead::Refused { what: format!("unknown {family} verb {verb:?}") })
+    TxnOp::Read(TxnRead::Refused { what: format!("unknown {family} verb {verb:?}") })
 }
 
 /// Decodes base64 like Go, which ignores line breaks.
@@ -166,9 +166,9 @@ fn decode_base64(text: &str) -> Result<Vec<u8>, Failure> {
     })
 }
 
-fn reply(answer: &TxnAnswer, read: Option<&ReadMeta>) -> Answer {
-    let results = answer.errors.is_empty().then(|| answer.results.iter().map(shown).collect::<Vec<_>>());
-    let errors = (!answer.errors.is_empty()).then_some(&answer.errors);
+fn reply(response: &TxnResponse, read: Option<&ReadMeta>) -> Answer {
+    let results = response.errors.is_empty().then(|| response.results.iter().map(result_json).collect::<Vec<_>>());
+    let errors = (!response.errors.is_empty()).then_some(&response.errors);
     let mut body = json!({"Results": results, "Errors": errors});
     if let Some(meta) = read {
         body["Index"] = 0.into();
@@ -180,11 +180,11 @@ fn reply(answer: &TxnAnswer, read: Option<&ReadMeta>) -> Answer {
     if let Some(meta) = read {
         reply = reply.with_contact(meta);
     }
-    Ok(if answer.errors.is_empty() { reply } else { reply.with_status(StatusCode::CONFLICT) })
+    Ok(if response.errors.is_empty() { reply } else { reply.with_status(StatusCode::CONFLICT) })
 }
 
 /// Formats a result for clients. Missing tags are `null`, unlike in other endpoints.
-fn shown(result: &TxnResult) -> Value {
+fn result_json(result: &TxnResult) -> Value {
     let mut value = json!(result);
     for (family, tags) in [("Service", "Tags"), ("Check", "ServiceTags")] {
         if let Some(tags) = value.get_mut(family).and_then(|object| object.get_mut(tags))

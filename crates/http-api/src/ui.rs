@@ -65,7 +65,7 @@ impl Ui {
     /// Creates the UI with these settings.
     #[must_use]
     pub fn new(settings: UiSettings) -> Self {
-        let told = serde_json::json!({
+        let page_settings = serde_json::json!({
             "base": settings.base,
             "datacenter": settings.datacenter,
             "acls": settings.acls,
@@ -73,7 +73,7 @@ impl Ui {
             "figures": settings.has_metrics,
             "version": model::version::CONCORD_VERSION,
         });
-        Self { base: settings.base, settings: told.to_string(), dir: settings.dir }
+        Self { base: settings.base, settings: page_settings.to_string(), dir: settings.dir }
     }
 
     /// Returns the base path of the web UI.
@@ -205,7 +205,7 @@ mod tests {
         })
     }
 
-    async fn ask(ui: &Ui, method: Method, path: &str) -> Option<(u16, HeaderMap, String)> {
+    async fn send_request(ui: &Ui, method: Method, path: &str) -> Option<(u16, HeaderMap, String)> {
         let response = ui.answer(&method, path.as_bytes(), &HeaderMap::new()).await?;
         let (head, body) = response.into_parts();
         let body = axum::body::to_bytes(body, usize::MAX).await.expect("a body in memory");
@@ -216,7 +216,7 @@ mod tests {
     async fn every_address_gives_the_page_with_its_settings() {
         let ui = page(None);
         for path in ["/ui/", "/ui/dc1/services", "/ui/dc1/services/a b", "/ui/v1/kv/x"] {
-            let (status, headers, body) = ask(&ui, Method::GET, path).await.expect("below the page");
+            let (status, headers, body) = send_request(&ui, Method::GET, path).await.expect("below the page");
             assert_eq!(status, 200, "{path}");
             assert_eq!(headers[CONTENT_TYPE], "text/html; charset=utf-8");
             assert!(headers[CONTENT_SECURITY_POLICY].to_str().expect("text").contains("script-src 'self'"));
@@ -229,7 +229,7 @@ mod tests {
     async fn files_have_their_type_and_are_not_sent_twice() {
         let ui = page(None);
         for (name, kind) in [("app.js", "text/javascript"), ("app.css", "text/css"), ("icon.svg", "image/svg+xml")] {
-            let (_, headers, _) = ask(&ui, Method::GET, &format!("/ui/{name}")).await.expect("below the page");
+            let (_, headers, _) = send_request(&ui, Method::GET, &format!("/ui/{name}")).await.expect("below the page");
             assert!(headers[CONTENT_TYPE].to_str().expect("text").starts_with(kind), "{name}");
             let known = HeaderMap::from_iter([(IF_NONE_MATCH, headers[ETAG].clone())]);
             let again = ui.answer(&Method::GET, format!("/ui/{name}").as_bytes(), &known).await.expect("a file");
@@ -240,9 +240,9 @@ mod tests {
     #[tokio::test]
     async fn the_api_takes_precedence_and_writes_are_rejected() {
         let everywhere = Ui::new(UiSettings { base: "/".into(), ..UiSettings::default() });
-        assert!(ask(&everywhere, Method::GET, "/v1/nothing").await.is_none());
-        assert!(ask(&page(None), Method::GET, "/uix").await.is_none());
-        assert_eq!(ask(&page(None), Method::POST, "/ui/").await.expect("below the page").0, 405);
+        assert!(send_request(&everywhere, Method::GET, "/v1/nothing").await.is_none());
+        assert!(send_request(&page(None), Method::GET, "/uix").await.is_none());
+        assert_eq!(send_request(&page(None), Method::POST, "/ui/").await.expect("below the page").0, 405);
     }
 
     #[tokio::test]
@@ -257,10 +257,14 @@ mod tests {
         for (path, body) in
             [("a.txt", "text"), ("", "own /ui/"), ("../secret", "own /ui/"), ("//etc/passwd", "own /ui/")]
         {
-            assert_eq!(ask(&ui, Method::GET, &format!("/ui/{path}")).await.expect("below the page").2, body, "{path}");
+            assert_eq!(
+                send_request(&ui, Method::GET, &format!("/ui/{path}")).await.expect("below the page").2,
+                body,
+                "{path}"
+            );
         }
         std::fs::remove_file(own.join("index.html")).expect("it is there");
-        let (status, _, body) = ask(&ui, Method::GET, "/ui/").await.expect("below the page");
+        let (status, _, body) = send_request(&ui, Method::GET, "/ui/").await.expect("below the page");
         assert!(status == 404 && body.contains("ui_dir"), "{status} {body}");
     }
 }

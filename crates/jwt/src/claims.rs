@@ -24,8 +24,8 @@ pub struct Expectations {
     pub clock_skew: i64,
 }
 
-fn claims(why: impl Into<String>) -> JwtError {
-    JwtError::Claims(why.into())
+fn claims(reason: impl Into<String>) -> JwtError {
+    JwtError::Claims(reason.into())
 }
 
 /// Returns a time claim in seconds since the Unix epoch, or 0 if it is absent.

@@ -29,6 +29,6 @@ pub enum JwtError {
     Key(String),
 }
 
-pub(crate) fn malformed(why: impl Into<String>) -> JwtError {
-    JwtError::Malformed(why.into())
+pub(crate) fn malformed(reason: impl Into<String>) -> JwtError {
+    JwtError::Malformed(reason.into())
 }

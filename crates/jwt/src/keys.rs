@@ -189,7 +189,7 @@ impl Keys {
     /// # Errors
     /// Returns an error if the key set is malformed, has too many keys, or has no supported key.
     pub fn from_jwks(bytes: &[u8]) -> Result<Self, JwtError> {
-        let wrong = |why: String| JwtError::Key(format!("invalid key set: {why}"));
+        let wrong = |reason: String| JwtError::Key(format!("invalid key set: {reason}"));
         let set: Value = serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?;
         let entries = set["keys"].as_array().ok_or_else(|| wrong("it has no \"keys\" list".to_owned()))?;
         if entries.len() > KEYS_MAX {

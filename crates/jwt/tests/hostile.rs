@@ -177,7 +177,7 @@ fn issuer_time_and_audience_are_validated() {
     assert_eq!(check_claims(&claims(), &expected, NOW), Ok(()));
     assert_eq!(with("aud", json!(["b", "a"])), Ok(()));
     assert_eq!(with("exp", json!(NOW - 30)), Ok(()), "clocks may differ");
-    for (name, value, why) in [
+    for (name, value, reason) in [
         ("iss", json!("j"), "invalid issuer claim (iss)"),
         ("iss", Value::Null, "invalid issuer claim (iss)"),
         ("aud", json!("b"), "aud claim does not match any bound audience"),
@@ -189,7 +189,7 @@ fn issuer_time_and_audience_are_validated() {
         ("nbf", json!(NOW + 61), "token not valid yet (nbf)"),
         ("iat", json!(NOW + 61), "token not valid yet (nbf)"),
     ] {
-        assert_eq!(with(name, value), Err(format!("error validating claims: {why}")));
+        assert_eq!(with(name, value), Err(format!("error validating claims: {reason}")));
     }
     let nobody = Expectations::default();
     assert!(check_claims(&claims(), &nobody, NOW).is_err(), "an audience that nobody asked for");

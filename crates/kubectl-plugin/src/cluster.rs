@@ -21,7 +21,7 @@ use tokio::io::AsyncWriteExt as _;
 use crate::arguments::Arguments;
 
 /// Timeout for the start of a response.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+const RESPONSE_MAX: Duration = Duration::from_secs(20);
 /// Timeout for a restore.
 const RESTORE_MAX: Duration = Duration::from_secs(600);
 /// Timeout for an operation. The operation continues after it.
@@ -71,12 +71,12 @@ impl Cluster {
     }
 
     /// Sends a request to the servers.
-    async fn ask(&self, method: Method, path: &str, body: Vec<u8>) -> Result<http::Response<Body>> {
-        self.ask_target(&format!("services/{}:http", self.name), method, path, body).await
+    async fn send_request(&self, method: Method, path: &str, body: Vec<u8>) -> Result<http::Response<Body>> {
+        self.send_to_target(&format!("services/{}:http", self.name), method, path, body).await
     }
 
     /// Sends a request to a Service or pod in the namespace of the cluster, through the API server's proxy.
-    async fn ask_target(
+    async fn send_to_target(
         &self,
         target: &str,
         method: Method,
@@ -89,11 +89,11 @@ impl Cluster {
         if let Some(token) = &self.token {
             request = request.header("X-Consul-Token", token);
         }
-        let limit = if is_read { ANSWER_MAX } else { RESTORE_MAX };
+        let limit = if is_read { RESPONSE_MAX } else { RESTORE_MAX };
         // The client would retry for a long time when the API server cannot forward the request.
-        let answer = tokio::time::timeout(limit, self.kube.send(request.body(Body::from(body))?)).await;
-        let answer = answer.with_context(|| format!("{target} did not respond within {} s", limit.as_secs()))?;
-        let response = answer.context("the API server did not respond")?;
+        let reply = tokio::time::timeout(limit, self.kube.send(request.body(Body::from(body))?)).await;
+        let reply = reply.with_context(|| format!("{target} did not respond within {} s", limit.as_secs()))?;
+        let response = reply.context("the API server did not respond")?;
         if response.status().is_success() {
             return Ok(response);
         }
@@ -104,12 +104,12 @@ impl Cluster {
 
     /// Returns a response of the servers as text.
     pub(crate) async fn read(&self, path: &str) -> Result<String> {
-        text(self.ask(Method::GET, path, Vec::new()).await?).await
+        text(self.send_request(Method::GET, path, Vec::new()).await?).await
     }
 
     /// Returns a response of a pod as text; `pod` is `pods/NAME:PORT`.
     pub(crate) async fn read_from(&self, pod: &str, path: &str) -> Result<String> {
-        text(self.ask_target(pod, Method::GET, path, Vec::new()).await?).await
+        text(self.send_to_target(pod, Method::GET, path, Vec::new()).await?).await
     }
 
     /// Returns the Raft configuration.
@@ -120,7 +120,7 @@ impl Cluster {
 
     /// Saves a snapshot and returns its length. The file only appears when it is complete.
     pub(crate) async fn save(&self, path: &Path) -> Result<u64> {
-        let mut body = self.ask(Method::GET, "/v1/snapshot", Vec::new()).await?.into_body();
+        let mut body = self.send_request(Method::GET, "/v1/snapshot", Vec::new()).await?.into_body();
         let partial = path.with_extension("partial");
         let writing = || format!("cannot write {}", partial.display());
         let mut file = tokio::fs::File::create(&partial).await.with_context(writing)?;
@@ -139,7 +139,7 @@ impl Cluster {
 
     /// Restores a snapshot. A damaged archive changes nothing.
     pub(crate) async fn restore(&self, archive: Vec<u8>) -> Result<()> {
-        self.ask(Method::PUT, "/v1/snapshot", archive).await.map(drop)
+        self.send_request(Method::PUT, "/v1/snapshot", archive).await.map(drop)
     }
 
     /// Creates a ConsulOperation and waits for its end. The operation is recorded and continues if this program is

@@ -46,6 +46,6 @@ pub async fn run(words: &[String]) -> Result<String> {
         }
         Command::Restart(target) => cluster.operate("Restart", target.as_deref()).await,
         Command::TransferLeader(target) => cluster.operate("TransferLeader", target.as_deref()).await,
-        Command::Report(folder) => report::write(&cluster, folder).await,
+        Command::Report(dir) => report::write(&cluster, dir).await,
     }
 }

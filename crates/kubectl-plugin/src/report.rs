@@ -32,10 +32,10 @@ const KINDS: &[(&str, &str, &str)] = &[
 ];
 
 /// Writes the report to a new directory. Files that cannot be collected contain the error instead.
-pub(crate) async fn write(cluster: &Cluster, folder: &Path) -> Result<String> {
-    std::fs::create_dir(folder).with_context(|| format!("cannot create the directory {}", folder.display()))?;
+pub(crate) async fn write(cluster: &Cluster, dir: &Path) -> Result<String> {
+    std::fs::create_dir(dir).with_context(|| format!("cannot create the directory {}", dir.display()))?;
     let put = |name: &str, text: &str| {
-        std::fs::write(folder.join(name), text).with_context(|| format!("cannot write {name} in {}", folder.display()))
+        std::fs::write(dir.join(name), text).with_context(|| format!("cannot write {name} in {}", dir.display()))
     };
     let (mut files, mut missing) = (0, 0);
     let mut keep = |name: &str, found: Result<String>| {
@@ -52,7 +52,7 @@ pub(crate) async fn write(cluster: &Cluster, folder: &Path) -> Result<String> {
         let gvk = GroupVersionKind::gvk(group, version, kind);
         keep(&format!("{}s.yaml", kind.to_lowercase()), list(cluster, &ApiResource::from_gvk(&gvk), &own).await)?;
     }
-    for crd in crds::beside_clusters() {
+    for crd in crds::other_definitions() {
         let names = crd.spec.names;
         let gvk = GroupVersionKind::gvk(&crd.spec.group, "v1alpha1", &names.kind);
         let resource = ApiResource::from_gvk_with_plural(&gvk, &names.plural);
@@ -66,7 +66,7 @@ pub(crate) async fn write(cluster: &Cluster, folder: &Path) -> Result<String> {
         let params = LogParams { tail_lines: Some(LOG_LINES), ..LogParams::default() };
         keep(&format!("{pod}.log"), pods.logs(&pod, &params).await.map_err(Into::into))?;
     }
-    Ok(format!("Wrote {files} files to {}; {missing} of them contain an error instead of data\n", folder.display()))
+    Ok(format!("Wrote {files} files to {}; {missing} of them contain an error instead of data\n", dir.display()))
 }
 
 async fn list(cluster: &Cluster, resource: &ApiResource, labels: &str) -> Result<String> {

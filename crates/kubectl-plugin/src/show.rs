@@ -31,8 +31,10 @@ pub fn status(cluster: &ConsulCluster) -> String {
         text.push_str(&table(["SERVER", "ADDRESS", "READY", "VOTES", "LEADS"], status.servers.iter().map(row)));
     }
     // These conditions indicate a problem when they are true; all others when they are false.
-    const TROUBLE: &[&str] = &["Stalled", "Degraded", "QuorumLost", "ClusterIDMismatch", "Reconciling", "Updating"];
-    let is_bad = |it: &&operator_api::Condition| (it.status == "True") == TROUBLE.contains(&it.type_.as_str());
+    const PROBLEM_CONDITIONS: &[&str] =
+        &["Stalled", "Degraded", "QuorumLost", "ClusterIDMismatch", "Reconciling", "Updating"];
+    let is_bad =
+        |it: &&operator_api::Condition| (it.status == "True") == PROBLEM_CONDITIONS.contains(&it.type_.as_str());
     let odd: Vec<_> = status.conditions.iter().filter(is_bad).collect();
     if !odd.is_empty() {
         let row = |it: &&operator_api::Condition| {
@@ -87,7 +89,7 @@ mod tests {
                 ],
             },
         });
-        let shown = status(&serde_json::from_value(cluster).expect("a cluster"));
+        let rendered = status(&serde_json::from_value(cluster).expect("a cluster"));
         let expected = "\
 Cluster   prod/main
 Phase     Degraded
@@ -102,6 +104,6 @@ main-server-1  10.0.0.2  no     no     no
 CONDITION  STATE  REASON           MESSAGE
 Ready      False  ServersNotReady  1/2 ready
 ";
-        assert_eq!(shown, expected);
+        assert_eq!(rendered, expected);
     }
 }

@@ -93,11 +93,11 @@ pub fn present(services: &[&NodeService], checks: &[HealthCheck], owner: &str) -
 
 /// Returns the changes from the present to the wanted instances. Registrations come first, so that a service that moves
 /// always has instances.
-pub fn plan(wanted: &Instances, present: &Instances, others: &BTreeSet<String>) -> Vec<Step> {
-    let changed = wanted.iter().filter(|(id, instance)| !others.contains(*id) && present.get(*id) != Some(*instance));
+pub fn plan(desired: &Instances, present: &Instances, others: &BTreeSet<String>) -> Vec<Step> {
+    let changed = desired.iter().filter(|(id, instance)| !others.contains(*id) && present.get(*id) != Some(*instance));
     let mut steps: Vec<Step> =
         changed.map(|(id, instance)| Step::Register(id.clone(), Box::new(instance.clone()))).collect();
-    steps.extend(present.keys().filter(|id| !wanted.contains_key(*id)).cloned().map(Step::Deregister));
+    steps.extend(present.keys().filter(|id| !desired.contains_key(*id)).cloned().map(Step::Deregister));
     steps
 }
 
@@ -193,13 +193,13 @@ mod tests {
         /// remain afterwards.
         #[test]
         fn the_changes_lead_to_the_wanted_instances(
-            wanted in instances(),
+            desired in instances(),
             present in instances(),
             others in proptest::collection::btree_set("[a-f]", 0..3),
         ) {
             let present: Instances = present.into_iter().filter(|(id, _)| !others.contains(id)).collect();
             let mut now = present.clone();
-            for step in plan(&wanted, &present, &others) {
+            for step in plan(&desired, &present, &others) {
                 match step {
                     Step::Register(id, instance) => {
                         prop_assert!(!others.contains(&id));
@@ -208,8 +208,8 @@ mod tests {
                     Step::Deregister(id) => prop_assert!(now.remove(&id).is_some()),
                 }
             }
-            prop_assert!(plan(&wanted, &now, &others).is_empty());
-            let reached: Instances = wanted.into_iter().filter(|(id, _)| !others.contains(id)).collect();
+            prop_assert!(plan(&desired, &now, &others).is_empty());
+            let reached: Instances = desired.into_iter().filter(|(id, _)| !others.contains(id)).collect();
             prop_assert_eq!(now, reached);
         }
     }

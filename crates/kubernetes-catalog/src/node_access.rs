@@ -66,7 +66,7 @@ pub type AclObjects = BTreeMap<String, Json>;
 
 /// Returns the policies for the nodes of a datacenter, and the binding rules.
 #[must_use]
-pub fn wanted(account: &ProxyAccount, datacenter: &str, services: &NodeServices) -> (AclObjects, AclObjects) {
+pub fn desired(account: &ProxyAccount, datacenter: &str, services: &NodeServices) -> (AclObjects, AclObjects) {
     let (mut policies, mut rules) = (AclObjects::new(), AclObjects::new());
     let subject = format!("system:serviceaccount:{}:{}", account.namespace, account.name);
     for (node, services) in services {
@@ -136,13 +136,13 @@ pub enum AclChange {
 /// Returns the changes from the present to the wanted objects. Objects are the same if all fields of the wanted one are, except
 /// for rules, which lists do not contain.
 #[must_use]
-pub fn changes(wanted: &AclObjects, present: &AclObjects) -> Vec<AclChange> {
+pub fn changes(desired: &AclObjects, present: &AclObjects) -> Vec<AclChange> {
     let id = |object: &Json| object["ID"].as_str().unwrap_or_default().to_owned();
-    let is_same = |wanted: &Json, present: &Json| {
-        wanted.as_object().into_iter().flatten().all(|(field, value)| field == "Rules" || present[field] == *value)
+    let is_same = |desired: &Json, present: &Json| {
+        desired.as_object().into_iter().flatten().all(|(field, value)| field == "Rules" || present[field] == *value)
     };
     let mut changes = Vec::new();
-    for (name, object) in wanted {
+    for (name, object) in desired {
         match present.get(name) {
             None => changes.push(AclChange::Create(object.clone())),
             Some(old) if !is_same(object, old) => {
@@ -153,7 +153,7 @@ pub fn changes(wanted: &AclObjects, present: &AclObjects) -> Vec<AclChange> {
             Some(_) => {}
         }
     }
-    let gone = present.iter().filter(|(name, _)| !wanted.contains_key(*name));
+    let gone = present.iter().filter(|(name, _)| !desired.contains_key(*name));
     changes.extend(gone.map(|(_, object)| AclChange::Delete(id(object))));
     changes
 }
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_node_may_write_the_services_of_its_pods() {
-        let (policies, rules) = wanted(&account(), "dc1", &services(&[("n1.example", &["api", "a\"b"]), ("n2", &[])]));
+        let (policies, rules) = desired(&account(), "dc1", &services(&[("n1.example", &["api", "a\"b"]), ("n2", &[])]));
         let rule = rules.values().find(|rule| rule["Selector"].to_string().contains("n1.example")).expect("a rule");
         let selector = r#"value.node == "n1.example" and value.account == "system:serviceaccount:default:consul-mesh""#;
         assert_eq!(rule["Selector"], selector);
@@ -195,8 +195,8 @@ mod tests {
 
     #[test]
     fn only_differences_are_written() {
-        let before = wanted(&account(), "dc1", &services(&[("n1", &["api"]), ("n2", &["web"])]));
-        let after = wanted(&account(), "dc1", &services(&[("n1", &["api", "web"]), ("n3", &[])]));
+        let before = desired(&account(), "dc1", &services(&[("n1", &["api"]), ("n2", &["web"])]));
+        let after = desired(&account(), "dc1", &services(&[("n1", &["api", "web"]), ("n3", &[])]));
         let present = present_policies(&listed(&before.0), "dc1");
         assert_eq!(present.len(), 2);
         assert_eq!(changes(&before.0, &present), []);

@@ -26,7 +26,7 @@ pub struct FullList {
 }
 
 /// Returns the instances that the catalog should have. `home` is the namespace of the resource, `owner` its owner mark.
-pub fn wanted(list: &FullList, options: &ToConsul, home: &str, owner: &str) -> Instances {
+pub fn desired(list: &FullList, options: &ToConsul, home: &str, owner: &str) -> Instances {
     let mut instances = Instances::new();
     if !options.enabled {
         return instances;
@@ -80,11 +80,11 @@ fn is_chosen(service: &Service, options: &ToConsul, home: &str) -> bool {
     // Skips the clusters' own Services and those created from Consul.
     let is_ours = service.labels().get("app.kubernetes.io/managed-by").is_some_and(|manager| manager == MANAGER);
     let is_system = namespace == "default" && service.name_any() == "kubernetes";
-    let is_asked = match (options.services, annotation(service, "sync").as_deref()) {
-        (Choice::All, said) => said != Some("false"),
-        (Choice::Annotated, said) => said == Some("true"),
+    let is_requested = match (options.services, annotation(service, "sync").as_deref()) {
+        (Choice::All, printed) => printed != Some("false"),
+        (Choice::Annotated, printed) => printed == Some("true"),
     };
-    in_scope && !is_ours && !is_system && is_asked && service.metadata.deletion_timestamp.is_none()
+    in_scope && !is_ours && !is_system && is_requested && service.metadata.deletion_timestamp.is_none()
 }
 
 fn annotation(service: &Service, what: &str) -> Option<String> {
@@ -164,14 +164,14 @@ mod tests {
             services: vec![service("web", &json!({})), service("other", &annotations)],
             slices: vec![slice("web", &endpoints), slice("other", &json!([{"addresses": ["10.0.0.3"]}]))],
         };
-        let found = wanted(&list, &on(), "prod", "o");
+        let found = desired(&list, &on(), "prod", "o");
         let ids: Vec<&String> = found.keys().collect();
         assert_eq!(ids, ["prod/other/10.0.0.3:9090", "prod/web/10.0.0.1:8080", "prod/web/10.0.0.2:8080"]);
         assert_eq!((&*found[ids[0]].name, found[ids[0]].tags.len()), ("shop", 2));
         assert!(found[ids[1]].ready && !found[ids[2]].ready);
-        assert!(wanted(&list, &on(), "elsewhere", "o").is_empty());
+        assert!(desired(&list, &on(), "elsewhere", "o").is_empty());
         let suffixed = ToConsul { namespace_suffix: true, namespaces: vec!["*".to_owned()], ..on() };
-        assert_eq!(wanted(&list, &suffixed, "elsewhere", "o")[ids[1]].name, "web-prod");
+        assert_eq!(desired(&list, &suffixed, "elsewhere", "o")[ids[1]].name, "web-prod");
     }
 
     #[test]
@@ -188,7 +188,7 @@ mod tests {
             slices: ["yes", "no", "plain", "ours"].map(|it| slice(it, &json!([{"addresses": ["10.0.0.1"]}]))).to_vec(),
         };
         let names = |options: &ToConsul| -> Vec<String> {
-            wanted(&list, options, "prod", "o").into_values().map(|instance| instance.name).collect()
+            desired(&list, options, "prod", "o").into_values().map(|instance| instance.name).collect()
         };
         assert_eq!(names(&on()), ["plain", "yes"]);
         assert_eq!(names(&ToConsul { services: Choice::Annotated, ..on() }), ["yes"]);
@@ -200,14 +200,14 @@ mod tests {
             services: vec![service("web", &json!({}))],
             slices: vec![slice("web", &json!([{"addresses": ["10.0.0.1"], "conditions": {"ready": false}}]))],
         };
-        let wanted = wanted(&list, &on(), "prod", "o");
-        let (id, instance) = wanted.first_key_value().expect("an instance");
+        let desired = desired(&list, &on(), "prod", "o");
+        let (id, instance) = desired.first_key_value().expect("an instance");
         let sent = registration("node", id, instance);
         let (service, check) = (sent.service.expect("a service"), sent.check.expect("a check"));
         let (ours, others) = present(&[&service], std::slice::from_ref(&check), "o");
-        assert!(plan(&wanted, &ours, &others).is_empty());
+        assert!(plan(&desired, &ours, &others).is_empty());
         assert_eq!(present(&[&service], &[check], "another").1.len(), 1, "an instance of another owner");
         let (ours, others) = present(&[&service], &[], "o");
-        assert_eq!(plan(&wanted, &ours, &others).len(), 1, "its check was removed");
+        assert_eq!(plan(&desired, &ours, &others).len(), 1, "its check was removed");
     }
 }

@@ -15,7 +15,7 @@ const ANSWER_WAIT: Duration = Duration::from_secs(5);
 pub struct Dns {
     socket: UdpSocket,
     question: Vec<u8>,
-    answer: Vec<u8>,
+    response: Vec<u8>,
 }
 
 impl Dns {
@@ -27,17 +27,17 @@ impl Dns {
         let local = if server.is_ipv4() { "127.0.0.1:0" } else { "[::1]:0" };
         let socket = UdpSocket::bind(local).await?;
         socket.connect(server).await?;
-        Ok(Self { socket, question: question(name, kind), answer: vec![0; 65_535] })
+        Ok(Self { socket, question: question(name, kind), response: vec![0; 65_535] })
     }
 }
 
 impl Client for Dns {
     async fn call(&mut self) -> Result<()> {
         self.socket.send(&self.question).await?;
-        let length = tokio::time::timeout(ANSWER_WAIT, self.socket.recv(&mut self.answer)).await??;
-        let answer = &self.answer[..length];
-        if length < 12 || answer[3] & 15 != 0 || u16::from_be_bytes([answer[6], answer[7]]) == 0 {
-            bail!("not an answer with records: {:02x?}", &answer[..length.min(32)]);
+        let length = tokio::time::timeout(ANSWER_WAIT, self.socket.recv(&mut self.response)).await??;
+        let response = &self.response[..length];
+        if length < 12 || response[3] & 15 != 0 || u16::from_be_bytes([response[6], response[7]]) == 0 {
+            bail!("not an answer with records: {:02x?}", &response[..length.min(32)]);
         }
         Ok(())
     }

@@ -111,16 +111,16 @@ impl<F: FnMut() -> EtcdCall + Send + 'static> Client for Etcd<F> {
             .header("te", "trailers")
             .body(())?;
         let mut sender = self.channel.sender.clone().ready().await?;
-        let (answer, mut body) = sender.send_request(request, false)?;
+        let (response, mut body) = sender.send_request(request, false)?;
         body.send_data(call.encode(), true)?;
-        let mut answer = answer.await?.into_body();
+        let mut response = response.await?.into_body();
         let mut length = 0;
-        while let Some(data) = answer.data().await {
+        while let Some(data) = response.data().await {
             let data = data?;
             length += data.len();
-            answer.flow_control().release_capacity(data.len())?;
+            response.flow_control().release_capacity(data.len())?;
         }
-        let trailers = answer.trailers().await?.context("an answer without its outcome")?;
+        let trailers = response.trailers().await?.context("an answer without its outcome")?;
         if trailers.get("grpc-status").is_none_or(|status| status != "0") {
             bail!("etcd refused {}: {trailers:?}", call.path());
         }

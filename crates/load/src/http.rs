@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use crate::Client;
 
 /// Maximum size of a response in bytes.
-const ANSWER_MAX: usize = 1 << 30;
+const RESPONSE_MAX: usize = 1 << 30;
 
 /// Persistent connection with one request in flight at a time.
 pub struct Connection {
@@ -93,7 +93,7 @@ impl Connection {
     }
 
     async fn read_exactly(&mut self, length: usize) -> Result<Vec<u8>> {
-        if length > ANSWER_MAX {
+        if length > RESPONSE_MAX {
             bail!("an answer of {length} bytes");
         }
         self.buffer.reserve(length.saturating_sub(self.buffer.len()));
@@ -158,10 +158,10 @@ impl<F: FnMut() -> HttpCall + Send + 'static> Http<F> {
 impl<F: FnMut() -> HttpCall + Send + 'static> Client for Http<F> {
     async fn call(&mut self) -> Result<()> {
         let HttpCall { method, path, body } = (self.make)();
-        let answer = self.connection.request(method, &path, &body).await?;
+        let response = self.connection.request(method, &path, &body).await?;
         // A 404 is a valid response when reading a missing key.
-        if answer.status != 200 && !(method == "GET" && answer.status == 404) {
-            bail!("{method} {path} was answered with {}: {}", answer.status, String::from_utf8_lossy(&answer.body));
+        if response.status != 200 && !(method == "GET" && response.status == 404) {
+            bail!("{method} {path} was answered with {}: {}", response.status, String::from_utf8_lossy(&response.body));
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ use crate::checks::{Outcome, output};
 
 /// Settings for local registrations.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct LocalSettings {
     /// Catalog record of the node: ID, name, address, tagged addresses and metadata.
     pub node: Node,
     /// Allow script checks from files and over HTTP.
@@ -54,7 +54,7 @@ pub struct Settings {
     pub flap_half_life: Duration,
 }
 
-impl Default for Settings {
+impl Default for LocalSettings {
     fn default() -> Self {
         Self {
             node: Node::default(),
@@ -86,7 +86,7 @@ pub type ServerCall = Arc<dyn Fn(Request) -> BoxFuture<'static, Result<Response,
 
 /// Local registrations of this agent.
 pub struct LocalAgent {
-    pub(super) settings: Settings,
+    pub(super) settings: LocalSettings,
     /// Current catalog record of the node.
     node: ArcSwap<Node>,
     discards_output: AtomicBool,
@@ -95,7 +95,7 @@ pub struct LocalAgent {
     registry: Mutex<Registry>,
     changes: watch::Sender<u64>,
     /// Last change that was written to the catalog or rejected by it; `None` until the first synchronization.
-    told: watch::Sender<Option<u64>>,
+    synced: watch::Sender<Option<u64>>,
     full_sync: Notify,
     /// Locks by the name of the registration, so that disk and memory stay consistent.
     mutations: KeyedLocks,
@@ -103,21 +103,21 @@ pub struct LocalAgent {
 
 impl LocalAgent {
     pub(super) fn new(
-        settings: Settings,
+        settings: LocalSettings,
         store: Option<Store>,
         registry: Registry,
-        ask: Option<ServerCall>,
+        send_request: Option<ServerCall>,
         this: Weak<Self>,
     ) -> Self {
         Self {
-            runner: Runner::new(this, settings.check_tls.clone(), ask, settings.flap_half_life),
+            runner: Runner::new(this, settings.check_tls.clone(), send_request, settings.flap_half_life),
             node: ArcSwap::from_pointee(settings.node.clone()),
             discards_output: AtomicBool::new(settings.discard_check_output),
             settings,
             store,
             registry: Mutex::new(registry),
             changes: watch::Sender::new(0),
-            told: watch::Sender::new(None),
+            synced: watch::Sender::new(None),
             full_sync: Notify::new(),
             mutations: KeyedLocks::new(),
         }
@@ -150,7 +150,7 @@ impl LocalAgent {
 
     /// Returns the settings.
     #[must_use]
-    pub fn settings(&self) -> &Settings {
+    pub fn settings(&self) -> &LocalSettings {
         &self.settings
     }
 
@@ -198,17 +198,17 @@ impl LocalAgent {
 
     /// Waits until the catalog has accepted or rejected all current registrations. Waits at most [`CATALOG_WAIT_MAX`],
     /// so that registering also works without servers.
-    pub async fn catalog_told(&self) {
+    pub async fn wait_for_sync(&self) {
         let change = *self.changes.borrow();
-        let mut told = self.told.subscribe();
-        if told.borrow().is_some() {
+        let mut synced = self.synced.subscribe();
+        if synced.borrow().is_some() {
             // Ignore the timeout: the registration is stored locally in any case.
-            let _ = tokio::time::timeout(CATALOG_WAIT_MAX, told.wait_for(|told| *told >= Some(change))).await;
+            let _ = tokio::time::timeout(CATALOG_WAIT_MAX, synced.wait_for(|synced| *synced >= Some(change))).await;
         }
     }
 
-    pub(super) fn mark_told(&self, change: u64) {
-        self.told.send_replace(Some(change));
+    pub(super) fn mark_synced(&self, change: u64) {
+        self.synced.send_replace(Some(change));
     }
 
     /// Starts a full comparison with the catalog now, for example after servers were found.
@@ -286,20 +286,20 @@ impl LocalAgent {
         let Registration { service, checks, token, source, is_sidecar } = registration;
         let id = service.id.clone();
         let dropped = self.with_registry(|registry| {
-            self.has_room(registry, usize::from(!registry.services().contains_key(&id)), checks.len())?;
+            self.has_capacity(registry, usize::from(!registry.services().contains_key(&id)), checks.len())?;
             let mut dropped = if replace_checks { registry.checks_of(&id) } else { Vec::new() };
             dropped.retain(|old| !checks.iter().any(|new| new.check.check_id == *old));
             Ok::<_, LocalError>(dropped)
         })?;
-        let kept = StoredService { token: token.clone(), service: service.clone(), source, is_sidecar };
-        let kept_checks: Vec<StoredCheck> = checks.iter().map(|built| kept_check(built, &token, source)).collect();
+        let stored = StoredService { token: token.clone(), service: service.clone(), source, is_sidecar };
+        let stored_checks: Vec<StoredCheck> = checks.iter().map(|built| stored_check(built, &token, source)).collect();
         let removed = dropped.clone();
         self.on_disk(move |store| {
             if source == Source::Remote {
-                kept_checks.iter().try_for_each(|check| store.put_check(check))?;
-                store.put_service(&kept)?;
+                stored_checks.iter().try_for_each(|check| store.put_check(check))?;
+                store.put_service(&stored)?;
             } else {
-                store.remove_service(&kept.service.id)?;
+                store.remove_service(&stored.service.id)?;
             }
             removed.iter().try_for_each(|check| store.remove_check(check))
         })
@@ -400,7 +400,7 @@ impl LocalAgent {
         self.allow_script(&spec.check, source)?;
         let _alone = self.mutations.lock([id.as_str(), spec.service_id.as_str()]).await;
         let service = self.with_registry(|registry| {
-            self.has_room(registry, 0, 1)?;
+            self.has_capacity(registry, 0, 1)?;
             if spec.service_id.is_empty() {
                 return Ok(None);
             }
@@ -413,10 +413,10 @@ impl LocalAgent {
             Some((_, token)) if spec.token == Token::default() => token,
             _ => spec.token.clone(),
         };
-        let kept = kept_check(&built, &token, source);
+        let stored = stored_check(&built, &token, source);
         self.on_disk(move |store| match source {
-            Source::Remote => store.put_check(&kept),
-            Source::Local => store.remove_check(&kept.check.check_id),
+            Source::Remote => store.put_check(&stored),
+            Source::Local => store.remove_check(&stored.check.check_id),
         })
         .await?;
         let now = Instant::now();
@@ -526,7 +526,7 @@ impl LocalAgent {
 
     /// Runs the background tasks of registrations (expiring TTLs, removing critical services) until dropped.
     pub async fn run(self: Arc<Self>) {
-        tokio::join!(Arc::clone(&self).reap_critical_services(), self.runner.lapse_ttls());
+        tokio::join!(Arc::clone(&self).reap_critical_services(), self.runner.expire_ttls());
     }
 
     pub(super) async fn on_disk(
@@ -554,7 +554,7 @@ impl LocalAgent {
         }
     }
 
-    fn has_room(&self, registry: &Registry, services: usize, checks: usize) -> Result<(), LocalError> {
+    fn has_capacity(&self, registry: &Registry, services: usize, checks: usize) -> Result<(), LocalError> {
         if registry.services().len() + services > SERVICES_MAX {
             return Err(LocalError::Full("16384 services"));
         }
@@ -565,6 +565,6 @@ impl LocalAgent {
     }
 }
 
-fn kept_check(built: &BuiltCheck, token: &Token, source: Source) -> StoredCheck {
+fn stored_check(built: &BuiltCheck, token: &Token, source: Source) -> StoredCheck {
     StoredCheck { check: built.check.clone(), spec: Some(built.spec.clone()), token: token.clone(), source }
 }

@@ -69,14 +69,14 @@ impl Alias {
     pub async fn follow_remote(
         self,
         local: Weak<LocalAgent>,
-        ask: ServerCall,
+        send_request: ServerCall,
         token: Token,
         report: impl Fn(&LocalAgent, &Outcome),
     ) {
         let node = NodeName::new(&self.node);
         let mut index = 0;
         loop {
-            let found = self.wait_for_checks(&ask, &token, &node, index).await;
+            let found = self.wait_for_checks(&send_request, &token, &node, index).await;
             let Some(local) = local.upgrade() else { return };
             let pause = match found {
                 Ok((outcome, at)) => {
@@ -99,7 +99,7 @@ impl Alias {
     /// Waits until the checks of the node are newer than `index`.
     async fn wait_for_checks(
         &self,
-        ask: &ServerCall,
+        send_request: &ServerCall,
         token: &Token,
         node: &NodeName,
         index: u64,
@@ -108,15 +108,15 @@ impl Alias {
             let options = ReadOptions { min_index, wait_ms: wait.as_millis() as u64, ..ReadOptions::default() };
             Request { datacenter: String::new(), token: token.clone(), action: Action::Read(options, query) }
         };
-        let answer = ask(request(Query::NodeChecks { node: node.clone() }, index, ALIAS_RETRY)).await?;
-        let (checks, at): (Vec<Arc<HealthCheck>>, u64) = match answer {
+        let response = send_request(request(Query::NodeChecks { node: node.clone() }, index, ALIAS_RETRY)).await?;
+        let (checks, at): (Vec<Arc<HealthCheck>>, u64) = match response {
             Response::Read(meta, Body::Rows(Answer::Checks(checks))) => (checks, meta.index),
             _ => return Err(unexpected()),
         };
         let has_checks = checks.iter().any(|check| check.service_id == self.service);
         let exists = self.service.is_empty()
             || has_checks
-            || match ask(request(Query::NodeServices { node: node.clone() }, 0, Duration::ZERO)).await? {
+            || match send_request(request(Query::NodeServices { node: node.clone() }, 0, Duration::ZERO)).await? {
                 Response::Read(_, Body::Rows(Answer::NodeServices(found))) => {
                     found.is_some_and(|node| node.services.contains_key(self.service.as_str()))
                 }
@@ -156,9 +156,9 @@ mod tests {
     #[test]
     fn the_worst_check_of_the_service_or_the_node_counts() {
         assert_eq!(of("web", &[]), (Status::Passing, "No checks found.".to_owned()));
-        let alien = check("x", "db", "critical");
-        assert_eq!(of("web", std::slice::from_ref(&alien)).1, "No checks found.");
-        let mut checks = vec![alien, check("a", "web", "passing"), check("alias", "", "critical")];
+        let unknown = check("x", "db", "critical");
+        assert_eq!(of("web", std::slice::from_ref(&unknown)).1, "No checks found.");
+        let mut checks = vec![unknown, check("a", "web", "passing"), check("alias", "", "critical")];
         assert_eq!(of("web", &checks), (Status::Passing, "All checks passing.".to_owned()));
         checks.push(check("b", "web", "warning"));
         assert_eq!(of("web", &checks), (Status::Warning, r#"Aliased check "b" failing: output of b"#.to_owned()));

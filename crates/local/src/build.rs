@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use model::{CheckId, HealthCheck, Json, NodeName, NodeService, ServiceAddress, ServiceId, shown_proxy};
+use model::{CheckId, HealthCheck, Json, NodeName, NodeService, ServiceAddress, ServiceId, proxy_json};
 use serde_json::json;
 
 use super::error::LocalError;
@@ -182,7 +182,7 @@ fn validate_weights(weights: model::Weights) -> Result<(), LocalError> {
 
 /// Returns the proxy settings in the format of the catalog, with all default objects and the type of each upstream.
 fn build_proxy(given: Option<&Json>) -> Json {
-    let mut proxy = shown_proxy(given.cloned().unwrap_or_default());
+    let mut proxy = proxy_json(given.cloned().unwrap_or_default());
     for upstream in proxy.get_mut("Upstreams").and_then(Json::as_array_mut).into_iter().flatten() {
         if upstream["DestinationType"] == "" {
             upstream["DestinationType"] = json!("service");

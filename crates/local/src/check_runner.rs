@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::alias_check::Alias;
-use crate::checks::flapping::Damper;
+use crate::checks::flapping::FlapDamper;
 use crate::checks::thresholds::Thresholds;
 use crate::checks::ttl::Ttl;
 use crate::checks::{CheckContext, Outcome};
@@ -23,18 +23,18 @@ use crate::{Action, CheckSpec, LocalAgent, Probe, ServerCall, Timing};
 /// Set of running checks.
 pub struct Runner {
     local: Weak<LocalAgent>,
-    running: Mutex<BTreeMap<CheckId, Running>>,
+    running: Mutex<BTreeMap<CheckId, RunningCheck>>,
     /// Notifies the TTL task about a check that may expire before all others.
-    ttl_began: Notify,
+    ttl_started: Notify,
     context: Arc<CheckContext>,
     /// Function that sends requests to the servers, for aliases of other nodes.
-    ask: Option<ServerCall>,
+    send_request: Option<ServerCall>,
     /// Half-life of the penalty for flapping checks; zero disables damping.
     flap_half_life: Duration,
     generation: AtomicU64,
 }
 
-enum Running {
+enum RunningCheck {
     Ttl(Ttl),
     /// Generation of the task, which distinguishes its results from those of replaced tasks.
     Task(u64, #[expect(dead_code, reason = "held for its drop, which ends the task")] AbortOnDropHandle<()>),
@@ -43,26 +43,31 @@ enum Running {
 impl Runner {
     /// Creates a runner that reports to `local`.
     #[must_use]
-    pub fn new(local: Weak<LocalAgent>, tls: TlsSettings, ask: Option<ServerCall>, flap_half_life: Duration) -> Self {
+    pub fn new(
+        local: Weak<LocalAgent>,
+        tls: TlsSettings,
+        send_request: Option<ServerCall>,
+        flap_half_life: Duration,
+    ) -> Self {
         Self {
             local,
             running: Mutex::default(),
-            ttl_began: Notify::new(),
+            ttl_started: Notify::new(),
             context: Arc::new(CheckContext::new(tls)),
-            ask,
+            send_request,
             flap_half_life,
             generation: AtomicU64::new(0),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<CheckId, Running>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<CheckId, RunningCheck>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts a check and replaces one with the same ID. Must be called within a Tokio runtime.
     pub fn start(&self, id: &CheckId, spec: &CheckSpec, token: &Token, output_max: usize, now: Instant) {
         let running = match spec.probe() {
-            Ok(Probe::Ttl(ttl)) => Running::Ttl(Ttl::new(ttl, now)),
+            Ok(Probe::Ttl(ttl)) => RunningCheck::Ttl(Ttl::new(ttl, now)),
             Ok(Probe::Repeated(action, timing)) => self.spawn(id, action, timing, output_max),
             Ok(Probe::Alias { node, service }) => self.spawn_alias(Alias { id: id.clone(), node, service }, token),
             Err(error) => {
@@ -70,14 +75,14 @@ impl Runner {
                 return self.stop(id);
             }
         };
-        let is_ttl = matches!(running, Running::Ttl(_));
+        let is_ttl = matches!(running, RunningCheck::Ttl(_));
         self.lock().insert(id.clone(), running);
         if is_ttl {
-            self.ttl_began.notify_one();
+            self.ttl_started.notify_one();
         }
     }
 
-    fn spawn(&self, id: &CheckId, action: Action, timing: Timing, output_max: usize) -> Running {
+    fn spawn(&self, id: &CheckId, action: Action, timing: Timing, output_max: usize) -> RunningCheck {
         let generation = self.generation.fetch_add(1, Ordering::Relaxed);
         let (local, context, id) = (self.local.clone(), Arc::clone(&self.context), id.clone());
         let flap_half_life = self.flap_half_life;
@@ -86,7 +91,7 @@ impl Runner {
             // Spread the first runs, so that a restarted agent does not run all its checks at once.
             tokio::time::sleep(timing.interval.mul_f64(rand::random())).await;
             let mut thresholds = Thresholds::new(timing.thresholds);
-            let mut damper = Damper::new(flap_half_life, Instant::now());
+            let mut damper = FlapDamper::new(flap_half_life, Instant::now());
             loop {
                 let routed = may_be_exposed.then(|| local.upgrade()?.routed(&id, &action)).flatten();
                 let action = routed.as_ref().unwrap_or(&action);
@@ -104,26 +109,28 @@ impl Runner {
                 tokio::time::sleep(timing.interval).await;
             }
         };
-        Running::Task(generation, AbortOnDropHandle::new(tokio::spawn(task)))
+        RunningCheck::Task(generation, AbortOnDropHandle::new(tokio::spawn(task)))
     }
 
-    fn spawn_alias(&self, alias: Alias, token: &Token) -> Running {
+    fn spawn_alias(&self, alias: Alias, token: &Token) -> RunningCheck {
         let generation = self.generation.fetch_add(1, Ordering::Relaxed);
         let (local, id) = (self.local.clone(), alias.id.clone());
         let report = move |local: &LocalAgent, outcome: &Outcome| local.report(&id, generation, outcome);
         let own_node = |local: &Arc<LocalAgent>| local.node().node.eq_ignore_ascii_case(&alias.node);
         let is_own = alias.node.is_empty() || self.local.upgrade().as_ref().is_some_and(own_node);
-        let task = match (&self.ask, is_own) {
-            (Some(ask), false) => tokio::spawn(alias.follow_remote(local, Arc::clone(ask), token.clone(), report)),
+        let task = match (&self.send_request, is_own) {
+            (Some(send_request), false) => {
+                tokio::spawn(alias.follow_remote(local, Arc::clone(send_request), token.clone(), report))
+            }
             _ => tokio::spawn(alias.follow_local(local, report)),
         };
-        Running::Task(generation, AbortOnDropHandle::new(task))
+        RunningCheck::Task(generation, AbortOnDropHandle::new(task))
     }
 
     /// Returns whether a task of this generation still runs the check.
     #[must_use]
     pub fn is_current(&self, id: &CheckId, generation: u64) -> bool {
-        matches!(self.lock().get(id), Some(Running::Task(current, _)) if *current == generation)
+        matches!(self.lock().get(id), Some(RunningCheck::Task(current, _)) if *current == generation)
     }
 
     /// Stops a check if it is running.
@@ -134,8 +141,8 @@ impl Runner {
     /// Restarts the TTL of a check. Returns `None` if it is not a TTL check.
     pub fn refresh_ttl(&self, id: &CheckId, output: &str, now: Instant) -> Option<Duration> {
         match self.lock().get_mut(id)? {
-            Running::Ttl(ttl) => Some(ttl.refresh(output, now)),
-            Running::Task(..) => None,
+            RunningCheck::Ttl(ttl) => Some(ttl.refresh(output, now)),
+            RunningCheck::Task(..) => None,
         }
     }
 
@@ -143,39 +150,39 @@ impl Runner {
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
         let running = self.lock();
-        let ttls = running.values().filter(|running| matches!(running, Running::Ttl(_))).count();
+        let ttls = running.values().filter(|running| matches!(running, RunningCheck::Ttl(_))).count();
         (ttls, running.len() - ttls)
     }
 
     /// Marks TTL checks as critical when they expire. Runs until dropped.
-    pub async fn lapse_ttls(&self) {
+    pub async fn expire_ttls(&self) {
         loop {
-            match self.lapse_due(Instant::now()) {
+            match self.expire_due(Instant::now()) {
                 Some(next) => {
                     tokio::select! {
                         () = tokio::time::sleep_until(next.into()) => {}
-                        () = self.ttl_began.notified() => {}
+                        () = self.ttl_started.notified() => {}
                     }
                 }
-                None => self.ttl_began.notified().await,
+                None => self.ttl_started.notified().await,
             }
         }
     }
 
     /// Reports the expired checks. Returns the next expiration time.
-    fn lapse_due(&self, now: Instant) -> Option<Instant> {
+    fn expire_due(&self, now: Instant) -> Option<Instant> {
         let mut next: Option<Instant> = None;
-        let mut lapsed = Vec::new();
+        let mut expired = Vec::new();
         for (id, running) in self.lock().iter_mut() {
-            let Running::Ttl(ttl) = running else { continue };
-            if let Some(text) = ttl.lapse(now) {
-                lapsed.push((id.clone(), text));
+            let RunningCheck::Ttl(ttl) = running else { continue };
+            if let Some(text) = ttl.expire(now) {
+                expired.push((id.clone(), text));
             } else if let Some(deadline) = ttl.deadline() {
                 next = Some(next.map_or(deadline, |earlier| earlier.min(deadline)));
             }
         }
         if let Some(local) = self.local.upgrade() {
-            for (id, text) in lapsed {
+            for (id, text) in expired {
                 tracing::warn!(target: "agent::checks", check = %id, "missed its TTL, is now critical");
                 local.set_result(&id, Status::Critical, &text);
             }

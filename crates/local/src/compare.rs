@@ -291,7 +291,7 @@ struct Batch {
 
 /// Returns the last batch for the token if it has space, otherwise a new one.
 fn batch_of<'a>(batches: &'a mut Vec<Batch>, token: &Token) -> &'a mut Batch {
-    let open = batches.iter().rposition(|batch| batch.token == *token && batch.has_room());
+    let open = batches.iter().rposition(|batch| batch.token == *token && batch.has_capacity());
     let at = open.unwrap_or_else(|| {
         batches.push(Batch::new(token.clone()));
         batches.len() - 1
@@ -304,7 +304,7 @@ impl Batch {
         Self { token, registrations: Vec::new(), bytes: 0, settles: Settled::default() }
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.registrations.len() < REGISTRATIONS_PER_WRITE_MAX && self.bytes < REGISTRATION_BYTES_PER_WRITE_MAX
     }
 
@@ -469,8 +469,8 @@ mod tests {
         let mut registry = registry();
         let (mut theirs, mut checks) = catalog_of(&registry);
         Arc::make_mut(theirs.services.get_mut("web").expect("there")).port = 81;
-        let alien = NodeService { id: "alien".into(), service: "alien".into(), ..NodeService::default() };
-        theirs.services.insert("alien".to_owned(), Arc::new(alien));
+        let unknown = NodeService { id: "alien".into(), service: "alien".into(), ..NodeService::default() };
+        theirs.services.insert("alien".to_owned(), Arc::new(unknown));
         for (id, service) in [("of-alien", "alien"), ("of-node", "")] {
             let check = HealthCheck { check_id: id.into(), service_id: service.into(), ..HealthCheck::default() };
             checks.push(Arc::new(check));

@@ -51,12 +51,12 @@ pub fn load_node_id(data_dir: Option<&Path>, configured: Option<&str>) -> Result
         return Ok(node_id(configured.unwrap_or_else(Uuid::new_v4)));
     };
     let path = data_dir.join("node-id");
-    let kept = match configured {
+    let stored = match configured {
         Some(_) => None,
-        None => read_kept(&path)?,
+        None => read_stored(&path)?,
     };
-    if let Some(kept) = kept {
-        return Ok(node_id(kept));
+    if let Some(stored) = stored {
+        return Ok(node_id(stored));
     }
     let id = node_id(configured.unwrap_or_else(Uuid::new_v4));
     write_durably(&path, id.as_bytes())?;
@@ -89,7 +89,7 @@ fn node_id(uuid: Uuid) -> NodeId {
     NodeId::from(uuid.hyphenated().to_string())
 }
 
-fn read_kept(path: &Path) -> Result<Option<Uuid>, IdentityError> {
+fn read_stored(path: &Path) -> Result<Option<Uuid>, IdentityError> {
     let content = match std::fs::read(path) {
         Ok(content) => content,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -108,21 +108,21 @@ mod tests {
 
     #[test]
     fn the_node_id_is_stable() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let first = load_node_id(Some(folder.path()), None).expect("a new one");
-        assert_eq!(load_node_id(Some(folder.path()), None).expect("the kept one"), first);
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let first = load_node_id(Some(dir.path()), None).expect("a new one");
+        assert_eq!(load_node_id(Some(dir.path()), None).expect("the kept one"), first);
         let given = "5ca1ab1e-0000-4000-8000-000000000001";
-        assert_eq!(&*load_node_id(Some(folder.path()), Some(given)).expect("the given one"), given);
-        assert_eq!(&*load_node_id(Some(folder.path()), None).expect("now kept"), given);
+        assert_eq!(&*load_node_id(Some(dir.path()), Some(given)).expect("the given one"), given);
+        assert_eq!(&*load_node_id(Some(dir.path()), None).expect("now kept"), given);
     }
 
     #[test]
     fn a_damaged_file_is_reported_and_not_modified() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        std::fs::write(folder.path().join("node-id"), "nonsense").expect("written");
-        let error = load_node_id(Some(folder.path()), None).expect_err("not a UUID").to_string();
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        std::fs::write(dir.path().join("node-id"), "nonsense").expect("written");
+        let error = load_node_id(Some(dir.path()), None).expect_err("not a UUID").to_string();
         assert!(error.contains("node-id") && error.contains("nonsense"), "{error}");
-        assert_eq!(std::fs::read(folder.path().join("node-id")).expect("still there"), b"nonsense");
+        assert_eq!(std::fs::read(dir.path().join("node-id")).expect("still there"), b"nonsense");
     }
 
     #[test]

@@ -21,10 +21,10 @@ impl KeyedLocks {
 
     /// Locks all given names until the returned guards are dropped.
     pub(super) async fn lock<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<MutexGuard<'_, ()>> {
-        let places: BTreeSet<usize> = names.into_iter().map(place).collect();
-        let mut guards = Vec::with_capacity(places.len());
-        for place in places {
-            guards.push(self.0[place].lock().await);
+        let slots: BTreeSet<usize> = names.into_iter().map(slot_of).collect();
+        let mut guards = Vec::with_capacity(slots.len());
+        for slot_of in slots {
+            guards.push(self.0[slot_of].lock().await);
         }
         guards
     }
@@ -39,7 +39,7 @@ impl KeyedLocks {
     }
 }
 
-fn place(name: &str) -> usize {
+fn slot_of(name: &str) -> usize {
     let mut hasher = DefaultHasher::new();
     name.hash(&mut hasher);
     usize::try_from(hasher.finish() % LOCKS as u64).unwrap_or_default()
@@ -53,13 +53,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_name_is_locked_exclusively_and_others_are_not_blocked() {
-        let stripes = KeyedLocks::new();
-        let other = (0..).map(|number| number.to_string()).find(|name| place(name) != place("web")).unwrap();
-        let held = stripes.lock(["web", "web"]).await;
-        assert!(stripes.lock(["web"]).now_or_never().is_none());
-        assert!(stripes.lock_all().now_or_never().is_none());
-        assert!(stripes.lock([other.as_str()]).now_or_never().is_some());
+        let locks = KeyedLocks::new();
+        let other = (0..).map(|number| number.to_string()).find(|name| slot_of(name) != slot_of("web")).unwrap();
+        let held = locks.lock(["web", "web"]).await;
+        assert!(locks.lock(["web"]).now_or_never().is_none());
+        assert!(locks.lock_all().now_or_never().is_none());
+        assert!(locks.lock([other.as_str()]).now_or_never().is_some());
         drop(held);
-        assert_eq!(stripes.lock_all().now_or_never().map(|guards| guards.len()), Some(LOCKS));
+        assert_eq!(locks.lock_all().now_or_never().map(|guards| guards.len()), Some(LOCKS));
     }
 }

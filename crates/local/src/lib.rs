@@ -29,7 +29,7 @@ pub mod sync;
 mod sync_tests;
 pub mod watch;
 
-pub use agent::{LocalAgent, ServerCall, Settings};
+pub use agent::{LocalAgent, LocalSettings, ServerCall};
 pub use error::{LocalError, multi_error};
 pub use identity::{IdentityError, load_node_id, node_id_of_host, node_id_of_name};
 pub use load::OpenError;

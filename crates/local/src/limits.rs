@@ -35,7 +35,7 @@ pub const SERVICES_MAX: usize = 16_384;
 /// Maximum number of checks per agent.
 pub const CHECKS_MAX: usize = 65_536;
 /// Maximum size of a stored registration in bytes; larger files were not written by the agent.
-pub const KEPT_FILE_BYTES_MAX: u64 = 4 << 20;
+pub const STORED_FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Interval between full comparisons with the catalog in a small cluster.
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(60);

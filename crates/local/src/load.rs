@@ -9,7 +9,7 @@ use std::time::{Instant, SystemTime};
 
 use model::{HealthCheck, ServiceId, Status};
 
-use super::agent::{LocalAgent, ServerCall, Settings};
+use super::agent::{LocalAgent, LocalSettings, ServerCall};
 use super::build::BuiltCheck;
 use super::error::LocalError;
 use super::registry::{OutputDelay, Registry, Source};
@@ -43,22 +43,22 @@ pub enum OpenError {
 
 impl LocalAgent {
     /// Loads the registrations stored in `data_dir` (`None` disables storage) and those of the configuration files, and
-    /// starts their checks. `ask` sends requests to the servers, for aliases of other nodes. The caller must also spawn
+    /// starts their checks. `send_request` sends requests to the servers, for aliases of other nodes. The caller must also spawn
     /// [`LocalAgent::run`] and [`super::sync::run`].
     ///
     /// # Errors
     /// If the data directory cannot be used, or a definition is rejected.
     pub async fn open(
-        settings: Settings,
+        settings: LocalSettings,
         data_dir: Option<&Path>,
         services: &[ServiceSpec],
         checks: &[StandaloneCheckSpec],
-        ask: Option<ServerCall>,
+        send_request: Option<ServerCall>,
     ) -> Result<Arc<Self>, OpenError> {
         let store = data_dir.map(Store::open).transpose()?;
-        let kept = store.as_ref().map(Store::load).transpose()?.unwrap_or_default();
-        let registry = restore(kept, SystemTime::now(), Instant::now());
-        let local = Arc::new_cyclic(|this| Self::new(settings, store, registry, ask, this.clone()));
+        let stored = store.as_ref().map(Store::load).transpose()?.unwrap_or_default();
+        let registry = restore(stored, SystemTime::now(), Instant::now());
+        let local = Arc::new_cyclic(|this| Self::new(settings, store, registry, send_request, this.clone()));
         local.start_restored();
         local.define(services, checks).await?;
         Ok(local)
@@ -136,16 +136,16 @@ fn check_id(spec: &StandaloneCheckSpec) -> &str {
 }
 
 /// Restores the stored registrations. Checks without their service are dropped.
-fn restore(kept: StoredRegistrations, wall_clock: SystemTime, now: Instant) -> Registry {
+fn restore(stored: StoredRegistrations, wall_clock: SystemTime, now: Instant) -> Registry {
     let mut registry = Registry::default();
-    for service in kept.services {
+    for service in stored.services {
         let id = service.service.id.clone();
         registry.put_service(service.service, service.token, service.source);
         if service.is_sidecar {
             registry.mark_sidecar(&id);
         }
     }
-    for entry in kept.checks {
+    for entry in stored.checks {
         let mut check = entry.check;
         let id = check.check_id.clone();
         if !check.service_id.is_empty() && !registry.services().contains_key(&check.service_id) {
@@ -160,7 +160,7 @@ fn restore(kept: StoredRegistrations, wall_clock: SystemTime, now: Instant) -> R
             Some(spec) => registry.put_check(BuiltCheck { check, spec }, entry.token, entry.source, now),
             None => registry.put_fixed_check(check, entry.token, now),
         }
-        let valid = kept.states.get(&id).filter(|state| state.is_valid(wall_clock));
+        let valid = stored.states.get(&id).filter(|state| state.is_valid(wall_clock));
         if let Some((state, status)) = valid.and_then(|state| Some((state, state.status.parse::<Status>().ok()?))) {
             registry.set_result(&id, status, &state.output, OutputDelay::None, now);
         }

@@ -82,8 +82,8 @@ impl LocalAgent {
         if self.with_registry(|registry| registry.checks().contains_key(&check.check_id)) {
             return Ok(());
         }
-        let kept = StoredCheck { check: check.clone(), spec: None, token: token.clone(), source: Source::Local };
-        self.on_disk(move |store| store.put_check(&kept)).await?;
+        let stored = StoredCheck { check: check.clone(), spec: None, token: token.clone(), source: Source::Local };
+        self.on_disk(move |store| store.put_check(&stored)).await?;
         self.with_registry_mut(|registry| registry.put_fixed_check(check, token, Instant::now()));
         self.notify();
         Ok(())

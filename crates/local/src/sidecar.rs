@@ -158,15 +158,18 @@ mod tests {
     fn missing_settings_are_derived_from_the_service() {
         let parent = NodeService { tags: vec!["t".into()], address: "10.0.0.1".into(), ..service("web", 80) };
         let given = ServiceSpec { port: 5, proxy: Some(json!({"Config": {"a": 1}})), ..ServiceSpec::default() };
-        let made = definition(&given, &parent, &Token::default());
-        assert_eq!((&*made.id, &*made.name, &*made.address), ("web-sidecar-proxy", "web-sidecar-proxy", "10.0.0.1"));
-        assert_eq!(made.tags, ["t"]);
+        let created = definition(&given, &parent, &Token::default());
+        assert_eq!(
+            (&*created.id, &*created.name, &*created.address),
+            ("web-sidecar-proxy", "web-sidecar-proxy", "10.0.0.1")
+        );
+        assert_eq!(created.tags, ["t"]);
         let expected = concat!(
             r#"{"DestinationServiceName":"web","DestinationServiceID":"web","LocalServiceAddress":"127.0.0.1","#,
             r#""LocalServicePort":80,"Config":{"a":1}}"#
         );
-        assert_eq!(made.proxy.as_ref().expect("made").to_string(), expected);
-        let checks = default_checks(&made, &parent.id);
+        assert_eq!(created.proxy.as_ref().expect("made").to_string(), expected);
+        let checks = default_checks(&created, &parent.id);
         assert_eq!((checks[0].tcp.as_str(), checks[1].alias_service.as_str()), ("127.0.0.1:5", "web"));
     }
 }

@@ -19,7 +19,7 @@ use model::{CheckId, HealthCheck, NodeService, ServiceId, Token, hex};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::limits::KEPT_FILE_BYTES_MAX;
+use super::limits::STORED_FILE_BYTES_MAX;
 use super::registry::Source;
 use super::spec::CheckSpec;
 
@@ -136,8 +136,8 @@ impl Store {
     pub fn open(data_dir: &Path) -> Result<Self, StoreError> {
         let checks = data_dir.join("checks");
         let store = Self { services: data_dir.join("services"), states: checks.join("state"), checks };
-        for folder in [&store.services, &store.states] {
-            fs::create_dir_all(folder).map_err(StoreError::new("create", folder))?;
+        for dir in [&store.services, &store.states] {
+            fs::create_dir_all(dir).map_err(StoreError::new("create", dir))?;
         }
         Ok(store)
     }
@@ -147,10 +147,10 @@ impl Store {
     /// # Errors
     /// If a directory cannot be listed.
     pub fn load(&self) -> Result<StoredRegistrations, StoreError> {
-        let states: Vec<StoredCheckState> = load_folder(&self.states, |state: &StoredCheckState| &state.check_id)?;
+        let states: Vec<StoredCheckState> = load_dir(&self.states, |state: &StoredCheckState| &state.check_id)?;
         Ok(StoredRegistrations {
-            services: load_folder(&self.services, |kept: &StoredService| &kept.service.id)?,
-            checks: load_folder(&self.checks, |kept: &StoredCheck| &kept.check.check_id)?,
+            services: load_dir(&self.services, |stored: &StoredService| &stored.service.id)?,
+            checks: load_dir(&self.checks, |stored: &StoredCheck| &stored.check.check_id)?,
             states: states.into_iter().map(|state| (state.check_id.clone(), state)).collect(),
         })
     }
@@ -159,16 +159,16 @@ impl Store {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn put_service(&self, kept: &StoredService) -> Result<(), StoreError> {
-        write_durably(&self.services.join(file_name(&kept.service.id)), &to_json(kept))
+    pub fn put_service(&self, stored: &StoredService) -> Result<(), StoreError> {
+        write_durably(&self.services.join(file_name(&stored.service.id)), &to_json(stored))
     }
 
     /// Stores a check durably.
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn put_check(&self, kept: &StoredCheck) -> Result<(), StoreError> {
-        write_durably(&self.checks.join(file_name(&kept.check.check_id)), &to_json(kept))
+    pub fn put_check(&self, stored: &StoredCheck) -> Result<(), StoreError> {
+        write_durably(&self.checks.join(file_name(&stored.check.check_id)), &to_json(stored))
     }
 
     /// Stores the result of a TTL check without syncing the file, because the result expires soon anyway.
@@ -211,7 +211,7 @@ pub fn write_durably(path: &Path, content: &[u8]) -> Result<(), StoreError> {
     let mut file = create_private(&beside).map_err(StoreError::new("create", &beside))?;
     file.write_all(content).and_then(|()| file.sync_all()).map_err(StoreError::new("write", &beside))?;
     fs::rename(&beside, path).map_err(StoreError::new("replace", path))?;
-    sync_folder_of(path)
+    sync_dir_of(path)
 }
 
 /// Creates a file that only the agent's user can read, because registrations contain tokens.
@@ -219,23 +219,23 @@ fn create_private(path: &Path) -> io::Result<File> {
     File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
-fn sync_folder_of(path: &Path) -> Result<(), StoreError> {
-    let Some(folder) = path.parent() else { return Ok(()) };
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(StoreError::new("sync", folder))
+fn sync_dir_of(path: &Path) -> Result<(), StoreError> {
+    let Some(dir) = path.parent() else { return Ok(()) };
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(StoreError::new("sync", dir))
 }
 
 fn remove(path: &Path) -> Result<(), StoreError> {
     match fs::remove_file(path) {
-        Ok(()) => sync_folder_of(path),
+        Ok(()) => sync_dir_of(path),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(StoreError::new("remove", path)(error)),
     }
 }
 
-fn load_folder<T: DeserializeOwned>(folder: &Path, id: impl Fn(&T) -> &str) -> Result<Vec<T>, StoreError> {
+fn load_dir<T: DeserializeOwned>(dir: &Path, id: impl Fn(&T) -> &str) -> Result<Vec<T>, StoreError> {
     let mut loaded = Vec::new();
-    for entry in fs::read_dir(folder).map_err(StoreError::new("list", folder))? {
-        let path = entry.map_err(StoreError::new("list", folder))?.path();
+    for entry in fs::read_dir(dir).map_err(StoreError::new("list", dir))? {
+        let path = entry.map_err(StoreError::new("list", dir))?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
         if path.is_dir() || name.ends_with(CORRUPT) {
             continue;
@@ -246,11 +246,11 @@ fn load_folder<T: DeserializeOwned>(folder: &Path, id: impl Fn(&T) -> &str) -> R
             continue;
         }
         match read_file::<T>(&path) {
-            Ok(kept) => {
-                settle_name(&path, &file_name(id(&kept)));
-                loaded.push(kept);
+            Ok(stored) => {
+                settle_name(&path, &file_name(id(&stored)));
+                loaded.push(stored);
             }
-            Err(reason) => move_aside(&path, &reason),
+            Err(reason) => quarantine(&path, &reason),
         }
     }
     Ok(loaded)
@@ -259,9 +259,9 @@ fn load_folder<T: DeserializeOwned>(folder: &Path, id: impl Fn(&T) -> &str) -> R
 fn read_file<T: DeserializeOwned>(path: &Path) -> Result<T, String> {
     let file = File::open(path).map_err(|error| error.to_string())?;
     let mut content = Vec::new();
-    file.take(KEPT_FILE_BYTES_MAX + 1).read_to_end(&mut content).map_err(|error| error.to_string())?;
-    if content.len() as u64 > KEPT_FILE_BYTES_MAX {
-        return Err(format!("larger than {KEPT_FILE_BYTES_MAX} bytes"));
+    file.take(STORED_FILE_BYTES_MAX + 1).read_to_end(&mut content).map_err(|error| error.to_string())?;
+    if content.len() as u64 > STORED_FILE_BYTES_MAX {
+        return Err(format!("larger than {STORED_FILE_BYTES_MAX} bytes"));
     }
     serde_json::from_slice(&content).map_err(|error| error.to_string())
 }
@@ -276,7 +276,7 @@ fn settle_name(path: &Path, expected: &str) {
     }
 }
 
-fn move_aside(path: &Path, reason: &str) {
+fn quarantine(path: &Path, reason: &str) {
     let aside = with_suffix(path, CORRUPT);
     match fs::rename(path, &aside) {
         Ok(()) => tracing::error!(target: "agent::local", ?path, ?aside, reason, "unreadable registration moved aside"),
@@ -308,19 +308,19 @@ mod tests {
     }
 
     fn store() -> (tempfile::TempDir, Store) {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let store = Store::open(folder.path()).expect("an empty store");
-        (folder, store)
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let store = Store::open(dir.path()).expect("an empty store");
+        (dir, store)
     }
 
     #[test]
     fn stored_registrations_are_restored_and_removed_ones_are_not() {
-        let (folder, store) = store();
+        let (dir, store) = store();
         store.put_service(&service("a/b")).expect("written");
         store.put_service(&service("c")).expect("written");
         store.remove_service(&"c".into()).expect("removed");
         store.remove_service(&"never there".into()).expect("nothing to remove");
-        let again = Store::open(folder.path()).expect("opens").load().expect("loads");
+        let again = Store::open(dir.path()).expect("opens").load().expect("loads");
         assert_eq!(again.services, [service("a/b")]);
     }
 
@@ -331,20 +331,20 @@ mod tests {
 
     #[test]
     fn files_of_consul_are_read() {
-        let (folder, store) = store();
-        let kept = br#"{"Check":{"Node":"b1","CheckID":"own","Name":"mine","Status":"passing","Notes":"n","Output":"","ServiceID":"db1","ServiceName":"db","ServiceTags":null,"Type":"ttl","Definition":{},"CreateIndex":0,"ModifyIndex":0},"ChkType":{"CheckID":"own","Name":"mine","Status":"passing","Notes":"n","ScriptArgs":null,"HTTP":"","Header":null,"Method":"","Body":"","TCP":"","Interval":0,"AliasNode":"","AliasService":"","DockerContainerID":"","Shell":"","GRPC":"","GRPCUseTLS":false,"TLSSkipVerify":false,"Timeout":0,"TTL":3600000000000,"SuccessBeforePassing":0,"FailuresBeforeCritical":0,"ProxyHTTP":"","ProxyGRPC":"","DeregisterCriticalServiceAfter":0,"OutputMaxSize":0},"Token":"","Source":"remote"}"#;
-        fs::write(folder.path().join("checks/under-another-name"), kept).expect("written");
+        let (dir, store) = store();
+        let stored = br#"{"Check":{"Node":"b1","CheckID":"own","Name":"mine","Status":"passing","Notes":"n","Output":"","ServiceID":"db1","ServiceName":"db","ServiceTags":null,"Type":"ttl","Definition":{},"CreateIndex":0,"ModifyIndex":0},"ChkType":{"CheckID":"own","Name":"mine","Status":"passing","Notes":"n","ScriptArgs":null,"HTTP":"","Header":null,"Method":"","Body":"","TCP":"","Interval":0,"AliasNode":"","AliasService":"","DockerContainerID":"","Shell":"","GRPC":"","GRPCUseTLS":false,"TLSSkipVerify":false,"Timeout":0,"TTL":3600000000000,"SuccessBeforePassing":0,"FailuresBeforeCritical":0,"ProxyHTTP":"","ProxyGRPC":"","DeregisterCriticalServiceAfter":0,"OutputMaxSize":0},"Token":"","Source":"remote"}"#;
+        fs::write(dir.path().join("checks/under-another-name"), stored).expect("written");
         let loaded = store.load().expect("loads");
         assert_eq!(loaded.checks[0].spec.as_ref().map(|spec| spec.ttl.duration()), Some(Duration::from_secs(3600)));
-        assert!(folder.path().join("checks").join(file_name("own")).exists(), "renamed, so that it can be removed");
+        assert!(dir.path().join("checks").join(file_name("own")).exists(), "renamed, so that it can be removed");
     }
 
     #[test]
     fn an_interrupted_write_keeps_the_old_content() {
-        let (folder, store) = store();
+        let (dir, store) = store();
         store.put_service(&service("web")).expect("written");
         // The two states after a crash: an incomplete temporary file, and a complete one that was not renamed yet.
-        let beside = folder.path().join("services").join(format!("{}{TEMPORARY}", file_name("web")));
+        let beside = dir.path().join("services").join(format!("{}{TEMPORARY}", file_name("web")));
         for left in
             [&b"{\"Token\":\"\",\"Serv"[..], &to_json(&StoredService { source: Source::Local, ..service("web") })]
         {
@@ -357,9 +357,9 @@ mod tests {
 
     #[test]
     fn unreadable_files_are_moved_aside_and_the_rest_is_loaded() {
-        let (folder, store) = store();
+        let (dir, store) = store();
         store.put_service(&service("web")).expect("written");
-        let bad = folder.path().join("services/bad");
+        let bad = dir.path().join("services/bad");
         for content in [&b""[..], b"\0\0\0\0", b"[]", b"{\"Service\":3}", b"\xff\xfe"] {
             fs::write(&bad, content).expect("written");
             assert_eq!(store.load().expect("loads").services.len(), 1);

@@ -25,7 +25,7 @@ where
     F: Future<Output = Result<Response, RequestError>>,
 {
     let mut changes = local.watch();
-    local.mark_told(0);
+    local.mark_synced(0);
     let mut rng = SmallRng::from_os_rng();
     let mut failures: u32 = 0;
     let mut next_full = Instant::now();
@@ -54,7 +54,7 @@ where
             }
         }
         if !unreachable {
-            local.mark_told(change);
+            local.mark_synced(change);
         }
         tokio::select! {
             () = tokio::time::sleep_until(wake.into()) => {}
@@ -81,7 +81,7 @@ where
     F: Future<Output = Result<Response, RequestError>>,
 {
     // Only this agent writes the records of its node, so the response is still valid when it arrives.
-    let dump = ask_dump(local, call).await?;
+    let dump = fetch_dump(local, call).await?;
     local.with_registry_mut(|registry| {
         let found = super::compare::compare(registry, &local.node(), &dump);
         tracing::debug!(target: "agent::anti_entropy", node_known = dump.is_some(), ?found, "compared");
@@ -90,7 +90,7 @@ where
     sync_changes(local, call).await
 }
 
-async fn ask_dump<C, F>(local: &LocalAgent, call: &C) -> Result<Dump, RequestError>
+async fn fetch_dump<C, F>(local: &LocalAgent, call: &C) -> Result<Dump, RequestError>
 where
     C: Fn(Request) -> F,
     F: Future<Output = Result<Response, RequestError>>,

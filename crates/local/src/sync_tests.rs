@@ -7,7 +7,7 @@ use std::time::Duration;
 use model::{Node, NodeServices, Registration, Token};
 use server::request::{Action, Answer, Body, ErrorKind, ReadMeta, Request, RequestError, Response, Write};
 
-use super::{LocalAgent, ServiceSpec, Settings, Source, StandaloneCheckSpec, sync};
+use super::{LocalAgent, LocalSettings, ServiceSpec, Source, StandaloneCheckSpec, sync};
 
 /// IDs of a node's registrations in the catalog.
 #[derive(Debug, Default)]
@@ -74,15 +74,15 @@ impl Catalog {
     }
 }
 
-fn settings() -> Settings {
-    Settings {
+fn settings() -> LocalSettings {
+    LocalSettings {
         node: Node { node: "n1".into(), ..Node::default() },
         script_checks: false,
         local_script_checks: false,
         check_update_interval: Duration::from_secs(300),
         check_output_max_size: 4096,
         discard_check_output: false,
-        ..Settings::default()
+        ..LocalSettings::default()
     }
 }
 
@@ -95,8 +95,8 @@ async fn agent(catalog: &Arc<Mutex<Catalog>>, data_dir: Option<&std::path::Path>
     let local = LocalAgent::open(settings(), data_dir, &[], &[], None).await.expect("opens");
     let catalog = Arc::clone(catalog);
     let call = move |request| {
-        let answer = catalog.lock().expect("no test panics while it holds this").call(request);
-        std::future::ready(answer)
+        let response = catalog.lock().expect("no test panics while it holds this").call(request);
+        std::future::ready(response)
     };
     tokio::spawn(sync::run(Arc::clone(&local), call, || 1));
     tokio::spawn(Arc::clone(&local).run());
@@ -167,16 +167,16 @@ async fn an_expired_ttl_becomes_critical_in_the_catalog() {
 
 #[tokio::test]
 async fn a_restarted_agent_restores_its_registrations() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary folder");
     let catalog = Arc::default();
     {
-        let local = agent(&catalog, Some(folder.path())).await;
+        let local = agent(&catalog, Some(dir.path())).await;
         let spec = service(r#"{"Name":"web","Check":{"TTL":"1m"},"Checks":[{"CheckID":"other","TTL":"1m"}]}"#);
         local.register_service(&spec, Source::Remote, false).await.expect("registered");
         local.update_ttl(&"service:web:1".into(), "warning", "hot").await.expect("updated");
         local.set_service_maintenance(&"web".into(), true, "", Token::default()).await.expect("set");
     }
-    let local = LocalAgent::open(settings(), Some(folder.path()), &[], &[], None).await.expect("opens");
+    let local = LocalAgent::open(settings(), Some(dir.path()), &[], &[], None).await.expect("opens");
     let states = local.with_registry(|registry| {
         let checks = registry.checks().values().map(|entry| &entry.check);
         checks.map(|check| format!("{} {} {}", check.check_id, check.status, check.output)).collect::<Vec<_>>()
@@ -260,10 +260,10 @@ async fn the_catalog_has_what_was_registered_once_it_is_awaited() {
         async move {
             let spec = service(&format!(r#"{{"Name":"{name}","Check":{{"TTL":"1h"}}}}"#));
             local.register_service(&spec, Source::Remote, false).await.expect("registered");
-            local.catalog_told().await;
+            local.wait_for_sync().await;
             assert!(catalog.lock().expect("not poisoned").services.contains(&name), "{name}");
             local.deregister_service(&name.as_str().into()).await.expect("removed");
-            local.catalog_told().await;
+            local.wait_for_sync().await;
             assert!(!catalog.lock().expect("not poisoned").services.contains(&name), "{name}");
         }
     };
@@ -277,6 +277,6 @@ async fn registering_does_not_wait_long_for_servers_that_do_not_answer() {
     let catalog = Arc::new(Mutex::new(Catalog { unreachable: true, ..Catalog::default() }));
     let local = agent(&catalog, None).await;
     local.register_service(&service(r#"{"Name":"web"}"#), Source::Remote, false).await.expect("registered");
-    tokio::time::timeout(Duration::from_secs(30), local.catalog_told()).await.expect("it gives up by itself");
+    tokio::time::timeout(Duration::from_secs(30), local.wait_for_sync()).await.expect("it gives up by itself");
     assert!(catalog.lock().expect("not poisoned").services.is_empty());
 }

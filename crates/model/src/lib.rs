@@ -86,7 +86,7 @@ pub use prepared_query::{
 };
 pub use proxy::{
     ACCESS_LOG_FIELDS, API_GATEWAY, CONNECT_PROXY, ENVOY_VERSION, Expose, ExposedPath, INGRESS_GATEWAY, MESH_GATEWAY,
-    ProxySettings, TERMINATING_GATEWAY, Upstream, shown_expose, shown_proxy,
+    ProxySettings, TERMINATING_GATEWAY, Upstream, expose_json, proxy_json,
 };
 pub use quote::quoted;
 pub use register::{Deregistration, Registration};
@@ -95,7 +95,7 @@ pub use service::{NodeService, ServiceAddress, Weights};
 pub use service_intentions::IntentionSource;
 pub use session::{HeldLock, LockDelay, ServiceCheck, Session, SessionBehavior};
 pub use time::Timestamp;
-pub use txn::{ObjectVerb, TxnAnswer, TxnError, TxnOp, TxnRead, TxnResult};
+pub use txn::{ObjectVerb, TxnError, TxnOp, TxnRead, TxnResponse, TxnResult};
 pub use views::{CheckServiceNode, NodeServices, ServiceInstance};
 pub use virtual_ip::{VIRTUAL_ADDRESS_TAG, VirtualIpChange, VirtualIps};
 

@@ -38,14 +38,14 @@ pub fn validate_meta(meta: &TextMap) -> Result<(), InvalidMeta> {
         return Err(InvalidMeta::TooMany);
     }
     for (key, value) in meta {
-        if let Some(reason) = wrong_pair(key, value) {
+        if let Some(reason) = invalid_pair(key, value) {
             return Err(InvalidMeta::Pair { key: key.clone(), value: value.clone(), reason });
         }
     }
     Ok(())
 }
 
-fn wrong_pair(key: &str, value: &str) -> Option<String> {
+fn invalid_pair(key: &str, value: &str) -> Option<String> {
     Some(if key.is_empty() {
         "Key cannot be blank".to_owned()
     } else if !key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-') {

@@ -310,7 +310,7 @@ impl Upstream {
 /// Returns the proxy settings in the format of the catalog: fields in a fixed order, without empty ones except those
 /// that are always present.
 #[must_use]
-pub fn shown_proxy(proxy: Json) -> Json {
+pub fn proxy_json(proxy: Json) -> Json {
     const FIELDS: [&str; 14] = [
         "DestinationServiceName",
         "DestinationServiceID",
@@ -327,16 +327,16 @@ pub fn shown_proxy(proxy: Json) -> Json {
         "AccessLogs",
         "EnvoyExtensions",
     ];
-    let Json::Object(mut given) = proxy else { return shown_proxy(Json::Object(Map::new())) };
+    let Json::Object(mut given) = proxy else { return proxy_json(Json::Object(Map::new())) };
     if let Some(Json::Array(upstreams)) = given.get_mut("Upstreams") {
-        upstreams.iter_mut().for_each(|upstream| *upstream = shown_upstream(upstream.take()));
+        upstreams.iter_mut().for_each(|upstream| *upstream = upstream_json(upstream.take()));
     }
-    let expose = shown_expose(given.remove("Expose").unwrap_or_default());
+    let expose = expose_json(given.remove("Expose").unwrap_or_default());
     given.insert("Expose".to_owned(), expose);
-    Json::Object(shown(given, &FIELDS, &["MeshGateway", "Expose"]))
+    Json::Object(ordered_fields(given, &FIELDS, &["MeshGateway", "Expose"]))
 }
 
-fn shown_upstream(upstream: Json) -> Json {
+fn upstream_json(upstream: Json) -> Json {
     const FIELDS: [&str; 13] = [
         "DestinationType",
         "DestinationNamespace",
@@ -352,19 +352,19 @@ fn shown_upstream(upstream: Json) -> Json {
         "MeshGateway",
         "CentrallyConfigured",
     ];
-    let Json::Object(mut given) = upstream else { return shown_upstream(Json::Object(Map::new())) };
+    let Json::Object(mut given) = upstream else { return upstream_json(Json::Object(Map::new())) };
     for name in ["DestinationType", "DestinationName", "Datacenter"] {
         given.entry(name).or_insert_with(|| Json::from(""));
     }
     given.entry("LocalBindPort").or_insert_with(|| Json::from(0));
     given.entry("Config").or_insert(Json::Null);
     let always = ["DestinationType", "DestinationName", "Datacenter", "LocalBindPort", "Config", "MeshGateway"];
-    Json::Object(shown(given, &FIELDS, &always))
+    Json::Object(ordered_fields(given, &FIELDS, &always))
 }
 
 /// Returns the exposed paths in the format of the catalog.
 #[must_use]
-pub fn shown_expose(expose: Json) -> Json {
+pub fn expose_json(expose: Json) -> Json {
     let Json::Object(mut given) = expose else { return Json::Object(Map::new()) };
     if let Some(Json::Array(paths)) = given.get_mut("Paths") {
         for path in paths {
@@ -372,21 +372,21 @@ pub fn shown_expose(expose: Json) -> Json {
             *path = serde_json::to_value(typed).unwrap_or_default();
         }
     }
-    Json::Object(shown(given, &["Checks", "Paths"], &[]))
+    Json::Object(ordered_fields(given, &["Checks", "Paths"], &[]))
 }
 
 /// Returns the fields in this order. Empty ones are omitted, except those in `always`, which default to `{}`.
-fn shown(mut given: Map<String, Json>, fields: &[&str], always: &[&str]) -> Map<String, Json> {
-    let mut shown = Map::new();
+fn ordered_fields(mut given: Map<String, Json>, fields: &[&str], always: &[&str]) -> Map<String, Json> {
+    let mut rendered = Map::new();
     for field in fields {
         let value = given.remove(*field);
         if always.contains(field) {
-            shown.insert((*field).to_owned(), value.unwrap_or_else(|| Json::Object(Map::new())));
+            rendered.insert((*field).to_owned(), value.unwrap_or_else(|| Json::Object(Map::new())));
         } else if let Some(value) = value.filter(|value| !is_empty(value)) {
-            shown.insert((*field).to_owned(), value);
+            rendered.insert((*field).to_owned(), value);
         }
     }
-    shown
+    rendered
 }
 
 /// Returns whether a value is null, false, zero, or empty.

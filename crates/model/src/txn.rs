@@ -10,7 +10,9 @@ use crate::{CheckId, HealthCheck, Key, KvChange, KvEntry, Node, NodeId, NodeName
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum TxnOp {
     /// Read or verify an object.
-    Look(TxnRead),
+    // Name in existing Raft logs.
+    #[serde(rename = "Look")]
+    Read(TxnRead),
     /// Change keys.
     Kv(KvChange),
     /// Change a node.
@@ -104,14 +106,14 @@ pub struct TxnError {
 /// Result of a transaction: the results if all operations succeeded, otherwise all errors.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct TxnAnswer {
+pub struct TxnResponse {
     /// Results in the order of the operations. Deletions have none, prefix reads have any number.
     pub results: Vec<TxnResult>,
     /// Errors in the order of the operations. If there are any, nothing was changed.
     pub errors: Vec<TxnError>,
 }
 
-impl TxnAnswer {
+impl TxnResponse {
     /// Adds the result of an operation.
     pub fn note(&mut self, op_index: usize, result: Result<Vec<TxnResult>, String>) {
         match result {

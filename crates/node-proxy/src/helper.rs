@@ -21,7 +21,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use crate::limits::{MARK, OUTBOUND_PORT};
 use crate::netfilter;
 use crate::plugin::install::{Directories, Installation, remove};
-use crate::plugin::{self, Settings};
+use crate::plugin::{self, PluginConfig};
 use crate::sockets::{DONE, Task, receive, send};
 
 /// Connections that wait to be accepted by the proxy.
@@ -157,7 +157,7 @@ impl Helper {
             }
             Task::Uninstall(listener) => {
                 if let Some((plugin, installation)) = self.plugin_of(listener) {
-                    installation.set(&Settings::default())?;
+                    installation.set(&PluginConfig::default())?;
                     remove(&plugin.socket)?;
                 }
                 Vec::new()
@@ -191,8 +191,8 @@ impl Helper {
 }
 
 impl Plugin {
-    fn settings(&self, namespaces: &[&str]) -> Settings {
-        Settings {
+    fn settings(&self, namespaces: &[&str]) -> PluginConfig {
+        PluginConfig {
             name: plugin::NAME.to_owned(),
             socket: self.socket.to_string_lossy().into_owned(),
             namespaces: namespaces.iter().map(|name| (*name).to_owned()).collect(),

@@ -405,11 +405,11 @@ mod tests {
 
     #[test]
     fn acknowledgements_are_counted_and_errors_returned() {
-        let answer = |code: i32| {
+        let response = |code: i32| {
             packet(ERROR, 0, 0, 0, 0, &[]).into_iter().take(16).chain(code.to_ne_bytes()).collect::<Vec<u8>>()
         };
-        assert_eq!(check(&[answer(0), answer(0)].concat()).expect("no error"), 2);
-        assert_eq!(check(&answer(-1)).unwrap_err().raw_os_error(), Some(1));
+        assert_eq!(check(&[response(0), response(0)].concat()).expect("no error"), 2);
+        assert_eq!(check(&response(-1)).unwrap_err().raw_os_error(), Some(1));
         assert_eq!(check(&[]).expect("nothing"), 0);
     }
 }

@@ -124,7 +124,7 @@ impl Sockets {
         .await?
     }
 
-    async fn ask(&self, task: Task<'_>, sent: Vec<OwnedFd>) -> io::Result<Vec<OwnedFd>> {
+    async fn send_request(&self, task: Task<'_>, sent: Vec<OwnedFd>) -> io::Result<Vec<OwnedFd>> {
         self.request(task, sent).await.map(|(_, sockets)| sockets)
     }
 
@@ -137,26 +137,26 @@ impl Sockets {
 
     /// Redirects the connections of a pod. Returns the listeners for its outgoing connections, and for those of other proxies.
     pub(crate) async fn join(&self, pod: &str) -> io::Result<[TcpListener; 2]> {
-        let sockets = self.ask(Task::Join(pod), Vec::new()).await?;
+        let sockets = self.send_request(Task::Join(pod), Vec::new()).await?;
         let listeners: Vec<TcpListener> = sockets.into_iter().map(listener).collect::<io::Result<_>>()?;
         listeners.try_into().map_err(|_| io::Error::other("unexpected response of the helper"))
     }
 
     /// Connects to an address as the pod. The connection is not redirected.
     pub(crate) async fn connect(&self, pod: &str, address: SocketAddrV4) -> io::Result<TcpStream> {
-        let socket = self.ask(Task::Connect(pod), Vec::new()).await?.pop();
+        let socket = self.send_request(Task::Connect(pod), Vec::new()).await?.pop();
         let socket = socket.ok_or_else(|| io::Error::other("unexpected response of the helper"))?;
         TcpSocket::from_std_stream(socket.into()).connect(address.into()).await
     }
 
     /// Removes the redirection of a pod.
     pub(crate) async fn leave(&self, pod: &str) -> io::Result<()> {
-        self.ask(Task::Leave(pod), Vec::new()).await.map(drop)
+        self.send_request(Task::Leave(pod), Vec::new()).await.map(drop)
     }
 
     /// Uses a network namespace for a pod from now on. Without it, the namespace is that of the pod's processes.
     pub(crate) async fn enter(&self, pod: &str, namespace: OwnedFd) -> io::Result<()> {
-        self.ask(Task::Enter(pod), vec![namespace]).await.map(drop)
+        self.send_request(Task::Enter(pod), vec![namespace]).await.map(drop)
     }
 
     /// Returns the listener for requests of the network plugin; `None` if there is no plugin.
@@ -171,14 +171,14 @@ impl Sockets {
     /// Removes the network plugin with all its files, if this proxy has installed it.
     pub(crate) async fn uninstall(&self) -> io::Result<()> {
         let Some(listener) = self.listener.get() else { return Ok(()) };
-        self.ask(Task::Uninstall(*listener), Vec::new()).await.map(drop)
+        self.send_request(Task::Uninstall(*listener), Vec::new()).await.map(drop)
     }
 
     /// Runs the network plugin for the pods of these namespaces, once there is a listener.
     pub(crate) async fn install(&self, namespaces: &BTreeSet<String>) -> io::Result<()> {
         let Some(listener) = self.listener.get() else { return Ok(()) };
         let namespaces = namespaces.iter().map(String::as_str).collect();
-        self.ask(Task::Install(*listener, namespaces), Vec::new()).await.map(drop)
+        self.send_request(Task::Install(*listener, namespaces), Vec::new()).await.map(drop)
     }
 }
 

@@ -46,8 +46,8 @@ pub struct ConsulACLPolicySpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub datacenters: Vec<String>,
     /// Options for the synchronization.
-    #[serde(default)]
-    pub care: SyncOptions,
+    #[serde(default, rename = "care")]
+    pub sync_options: SyncOptions,
 }
 
 /// ACL role.
@@ -91,8 +91,8 @@ pub struct ConsulACLRoleSpec {
     #[serde(default)]
     pub node_identities: Vec<NodeIdentity>,
     /// Options for the synchronization.
-    #[serde(default)]
-    pub care: SyncOptions,
+    #[serde(default, rename = "care")]
+    pub sync_options: SyncOptions,
 }
 
 /// ACL token. The operator generates its secret ID and stores it in a Secret.
@@ -143,8 +143,8 @@ pub struct ConsulACLTokenSpec {
     #[serde(default)]
     pub local: bool,
     /// Options for the synchronization.
-    #[serde(default)]
-    pub care: SyncOptions,
+    #[serde(default, rename = "care")]
+    pub sync_options: SyncOptions,
 }
 
 /// Service identity: the permissions that a service needs.

@@ -88,15 +88,15 @@ mod tests {
     #[test]
     fn only_the_latest_missed_time_counts() {
         let nightly = times(&spec("0 2 * * *", "UTC")).expect("a schedule");
-        let (made, now) = (at("2026-03-01T12:00:00Z"), at("2026-03-01T13:00:00Z"));
-        assert_eq!(due(&nightly, made, now), (None, Some(at("2026-03-02T02:00:00Z"))));
+        let (created, now) = (at("2026-03-01T12:00:00Z"), at("2026-03-01T13:00:00Z"));
+        assert_eq!(due(&nightly, created, now), (None, Some(at("2026-03-02T02:00:00Z"))));
         let later = at("2026-03-09T02:30:00Z");
-        assert_eq!(due(&nightly, made, later), (Some(at("2026-03-09T02:00:00Z")), Some(at("2026-03-10T02:00:00Z"))));
+        assert_eq!(due(&nightly, created, later), (Some(at("2026-03-09T02:00:00Z")), Some(at("2026-03-10T02:00:00Z"))));
         let exactly = at("2026-03-02T02:00:00Z");
-        assert_eq!(due(&nightly, made, exactly).0, Some(exactly));
+        assert_eq!(due(&nightly, created, exactly).0, Some(exactly));
         assert_eq!(due(&nightly, exactly, exactly).0, None, "once is enough");
         let often = times(&spec("* * * * *", "UTC")).expect("a schedule");
-        assert_eq!(due(&often, made, later).0, Some(later));
+        assert_eq!(due(&often, created, later).0, Some(later));
     }
 
     #[test]

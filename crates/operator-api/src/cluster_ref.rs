@@ -45,7 +45,7 @@ pub struct SecretKey {
 
 impl ClusterRef {
     /// The cluster's name or address, for people and for confirmations.
-    pub fn shown(&self) -> &str {
+    pub fn display_name(&self) -> &str {
         self.name.as_deref().or(self.address.as_deref()).unwrap_or_default()
     }
 

@@ -46,8 +46,8 @@ pub struct ConsulConfigEntrySpec {
     #[serde(default)]
     pub entry: Fields,
     /// Options for the synchronization.
-    #[serde(default)]
-    pub care: SyncOptions,
+    #[serde(default, rename = "care")]
+    pub sync_options: SyncOptions,
 }
 
 /// Fields that only Consul knows.

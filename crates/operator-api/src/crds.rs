@@ -13,12 +13,12 @@ use crate::{
 
 /// Returns all definitions in the order to apply them.
 pub fn all() -> Vec<CustomResourceDefinition> {
-    std::iter::once(consul_cluster()).chain(beside_clusters()).collect()
+    std::iter::once(consul_cluster()).chain(other_definitions()).collect()
 }
 
 /// Returns the definitions of all resources except `ConsulCluster`, sorted by name.
 #[must_use]
-pub fn beside_clusters() -> Vec<CustomResourceDefinition> {
+pub fn other_definitions() -> Vec<CustomResourceDefinition> {
     vec![
         ConsulACLPolicy::crd(),
         ConsulACLRole::crd(),

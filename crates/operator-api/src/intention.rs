@@ -54,8 +54,8 @@ pub struct ConsulIntentionSpec {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
     /// Options for the synchronization.
-    #[serde(default)]
-    pub care: SyncOptions,
+    #[serde(default, rename = "care")]
+    pub sync_options: SyncOptions,
 }
 
 /// Action of an intention.

@@ -45,6 +45,6 @@ pub struct ConsulKVSpec {
     #[schemars(range(min = 0))]
     pub flags: i64,
     /// Options for the synchronization.
-    #[serde(default)]
-    pub care: SyncOptions,
+    #[serde(default, rename = "care")]
+    pub sync_options: SyncOptions,
 }

@@ -188,17 +188,17 @@ mod tests {
     fn one_value_keeps_the_other_defaults() {
         let defaults = Resources::new("100m", "128Mi", "512Mi");
         let given = |text: &str| serde_yaml::from_str::<Resources>(text).expect("resources").or(&defaults);
-        let shown = |resources: &Resources| serde_json::to_string(resources).expect("JSON");
+        let rendered = |resources: &Resources| serde_json::to_string(resources).expect("JSON");
         assert_eq!(given("{}"), defaults);
         let with_cpu = given("{limits: {cpu: 0.5}}");
         assert_eq!(
-            shown(&with_cpu),
+            rendered(&with_cpu),
             r#"{"requests":{"cpu":"100m","memory":"128Mi"},"limits":{"cpu":"0.5","memory":"512Mi"}}"#
         );
         let small = given("{limits: {memory: 64Mi}}");
-        assert_eq!(shown(&small), r#"{"requests":{"cpu":"100m"},"limits":{"memory":"64Mi"}}"#);
+        assert_eq!(rendered(&small), r#"{"requests":{"cpu":"100m"},"limits":{"memory":"64Mi"}}"#);
         let large = given("{requests: {memory: 1Gi}}");
-        assert_eq!(shown(&large), r#"{"requests":{"cpu":"100m","memory":"1Gi"}}"#);
+        assert_eq!(rendered(&large), r#"{"requests":{"cpu":"100m","memory":"1Gi"}}"#);
     }
 
     #[test]

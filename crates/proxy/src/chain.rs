@@ -98,8 +98,8 @@ mod tests {
 
     #[test]
     fn a_chain_that_leads_nowhere_has_no_route() {
-        let circle = json!({"Chain": {"StartNode": "a", "Nodes": {"a": {"Routes": [{"NextNode": "a"}]}}}});
-        assert_eq!(route(&parse(&circle).unwrap(), 0.0), None);
+        let cycle = json!({"Chain": {"StartNode": "a", "Nodes": {"a": {"Routes": [{"NextNode": "a"}]}}}});
+        assert_eq!(route(&parse(&cycle).unwrap(), 0.0), None);
         assert_eq!(route(&parse(&json!({"Chain": {}})).unwrap(), 0.0), None);
         assert!(parse(&json!({"Chain": 7})).is_err());
     }

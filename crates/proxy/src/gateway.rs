@@ -93,14 +93,14 @@ async fn connect(address: &str, first: &[u8]) -> io::Result<TcpStream> {
 }
 
 /// The first message of a TLS connection.
-struct Hello {
+struct ClientHelloBytes {
     server_name: String,
     /// All bytes that were read, to be passed on.
     bytes: Vec<u8>,
 }
 
 /// Reads the first message; `None` if the connection is closed before it, as by health checks.
-async fn read_hello(stream: &mut TcpStream) -> Result<Option<Hello>, String> {
+async fn read_hello(stream: &mut TcpStream) -> Result<Option<ClientHelloBytes>, String> {
     let (mut acceptor, mut bytes, mut chunk) = (Acceptor::default(), Vec::new(), vec![0; 4096]);
     while bytes.len() < HELLO_BYTES_MAX {
         let count = stream.read(&mut chunk).await.map_err(|error| error.to_string())?;
@@ -115,7 +115,7 @@ async fn read_hello(stream: &mut TcpStream) -> Result<Option<Hello>, String> {
         match acceptor.accept() {
             Ok(Some(accepted)) => {
                 let server_name = accepted.client_hello().server_name().unwrap_or_default().to_owned();
-                return Ok(Some(Hello { server_name, bytes }));
+                return Ok(Some(ClientHelloBytes { server_name, bytes }));
             }
             Ok(None) => {}
             Err((error, _)) => return Err(format!("TLS: {error}")),

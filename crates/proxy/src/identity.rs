@@ -124,9 +124,9 @@ impl Identity {
         let connecting = TlsConnector::from(Arc::clone(&tls.client)).connect(name, stream);
         let connected = timeout(HANDSHAKE_TIMEOUT, connecting).await;
         let stream = connected.map_err(|_| "the TLS handshake timed out")?.map_err(|error| format!("TLS: {error}"))?;
-        let shown = peer(stream.get_ref().1.peer_certificates())?;
-        if shown.trust_domain != tls.trust_domain || !shown.service.eq_ignore_ascii_case(&instance.service) {
-            return Err(format!("it is {}, not {}", shown.uri, instance.service));
+        let presented = peer(stream.get_ref().1.peer_certificates())?;
+        if presented.trust_domain != tls.trust_domain || !presented.service.eq_ignore_ascii_case(&instance.service) {
+            return Err(format!("it is {}, not {}", presented.uri, instance.service));
         }
         Ok(stream)
     }

@@ -178,8 +178,10 @@ impl Instances {
         let (path, name, datacenter) = ("/v1/health/connect", &target.service, &target.datacenter);
         let resource = Resource { path, name, parameters: &parameters, datacenter };
         let is_remote = target.datacenter != self.datacenter;
-        follow(&self.client, resource, |rows| self.set(&id, read_rows(&rows, is_remote, |_| Some(place(&target)))))
-            .await;
+        follow(&self.client, resource, |rows| {
+            self.set(&id, read_rows(&rows, is_remote, |_| Some(service_and_server_name(&target))));
+        })
+        .await;
     }
 
     /// Follows the mesh gateways of a datacenter, which lead to the target.
@@ -188,8 +190,10 @@ impl Instances {
         let resource =
             Resource { path: "/v1/health/services", name: "", parameters: &parameters, datacenter: &datacenter };
         let is_remote = datacenter != self.datacenter;
-        follow(&self.client, resource, |rows| self.set(&id, read_rows(&rows, is_remote, |_| Some(place(&target)))))
-            .await;
+        follow(&self.client, resource, |rows| {
+            self.set(&id, read_rows(&rows, is_remote, |_| Some(service_and_server_name(&target))));
+        })
+        .await;
     }
 
     /// Follows the instances of a subset, which a `service-resolver` defines.
@@ -221,11 +225,11 @@ impl Instances {
                     let response = found.rows.unwrap_or_default();
                     let datacenter = response["Datacenter"].as_str().unwrap_or_default().to_owned();
                     let is_remote = datacenter != self.datacenter;
-                    let place = |row: &CheckServiceNode| {
+                    let service_and_server_name = |row: &CheckServiceNode| {
                         let (service, datacenter) = (row.service.mesh_destination()?.to_string(), datacenter.clone());
-                        Some(place(&ChainTarget { service, datacenter, ..ChainTarget::default() }))
+                        Some(service_and_server_name(&ChainTarget { service, datacenter, ..ChainTarget::default() }))
                     };
-                    self.set(ONLY, read_rows(&response["Nodes"], is_remote, place));
+                    self.set(ONLY, read_rows(&response["Nodes"], is_remote, service_and_server_name));
                     sleep(QUERY_INTERVAL).await;
                 }
                 Err(error) => {
@@ -278,22 +282,22 @@ impl Instances {
 }
 
 /// Returns the service and the server name of a target.
-fn place(target: &ChainTarget) -> (String, String) {
+fn service_and_server_name(target: &ChainTarget) -> (String, String) {
     let ChainTarget { service, datacenter, sni, .. } = target;
     let name = if sni.is_empty() { format!("{service}.default.{datacenter}.internal") } else { sni.clone() };
     (service.clone(), name)
 }
 
-/// Reads rows of `/v1/health`, or those of an executed query. `place` returns the service and server name of a row.
+/// Reads rows of `/v1/health`, or those of an executed query. `service_and_server_name` returns the service and server name of a row.
 fn read_rows(
     rows: &Json,
     is_remote: bool,
-    place: impl Fn(&CheckServiceNode) -> Option<(String, String)>,
+    service_and_server_name: impl Fn(&CheckServiceNode) -> Option<(String, String)>,
 ) -> Vec<Instance> {
     let rows = rows.as_array().into_iter().flatten().filter_map(|row| CheckServiceNode::deserialize(row).ok());
     let instance = |row: CheckServiceNode| {
         let (host, port) = row.address(is_remote)?;
-        let (service, server_name) = place(&row)?;
+        let (service, server_name) = service_and_server_name(&row)?;
         Some(Instance { address: join(host, port), service, server_name })
     };
     rows.filter_map(instance).collect()
@@ -334,7 +338,7 @@ mod tests {
     fn rows_without_a_port_are_left_out() {
         let row = |service: Json| json!([{"Node": {"Address": "10.0.0.1"}, "Service": service, "Checks": []}]);
         let target = ChainTarget { service: "db".to_owned(), datacenter: "dc2".to_owned(), ..ChainTarget::default() };
-        let read = |service: Json| read_rows(&row(service), true, |_| Some(place(&target)));
+        let read = |service: Json| read_rows(&row(service), true, |_| Some(service_and_server_name(&target)));
         let wan = json!({"wan": {"Address": "192.0.2.1", "Port": 443}});
         let found = read(json!({"Service": "db-proxy", "Port": 20000, "TaggedAddresses": wan}));
         let address = "192.0.2.1:443".to_owned();

@@ -71,7 +71,7 @@ impl Intentions {
                 return Ok(caller.is_allowed.then(admission));
             }
             let before = self.changes.load(Ordering::SeqCst);
-            let is_allowed = self.ask(&peer.uri).await?;
+            let is_allowed = self.check_with_agent(&peer.uri).await?;
             let mut callers = self.lock();
             if self.changes.load(Ordering::SeqCst) != before {
                 continue;
@@ -86,7 +86,7 @@ impl Intentions {
     }
 
     /// Asks the agent, which knows the intentions and the default.
-    async fn ask(&self, uri: &str) -> Result<bool, client::Error> {
+    async fn check_with_agent(&self, uri: &str) -> Result<bool, client::Error> {
         let body = json!({"Target": self.service, "ClientCertURI": uri, "ClientCertSerial": ""}).to_string();
         let reply = self.client.send(Method::Post, "/v1/agent/connect/authorize", body).await?.ok()?;
         let verdict: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
@@ -116,7 +116,7 @@ impl Intentions {
         for uri in known {
             let mut failures = 0;
             let is_allowed = loop {
-                match self.ask(&uri).await {
+                match self.check_with_agent(&uri).await {
                     Ok(is_allowed) => break is_allowed,
                     Err(error) => {
                         failures += 1;

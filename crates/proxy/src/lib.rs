@@ -43,7 +43,7 @@ pub use access_log::{AccessLog, AccessLogSettings};
 pub use identity::{Identity, Refusal};
 pub use instances::{Candidates, Instance};
 pub use monitor::Monitor;
-pub use settings::{Inbound, Listener, Settings, Upstream, UpstreamKind, join};
+pub use settings::{Inbound, Listener, ProxyConfig, Upstream, UpstreamKind, join};
 
 pub use tunnel::splice;
 
@@ -86,11 +86,11 @@ impl Proxy {
 /// When an address of the first settings cannot be used. Later ones are logged and retried with the next change.
 pub async fn run(
     client: Client,
-    mut settings: watch::Receiver<Settings>,
+    mut settings: watch::Receiver<ProxyConfig>,
     stop: CancellationToken,
     grace: Duration,
 ) -> Result<(), ProxyError> {
-    let Settings { service, access_logs, .. } = settings.borrow_and_update().clone();
+    let ProxyConfig { service, access_logs, .. } = settings.borrow_and_update().clone();
     let datacenter = registration::datacenter(&client);
     let Some(datacenter) = stop.run_until_cancelled(datacenter).await else { return Ok(()) };
     let connections = TaskTracker::new();

@@ -186,7 +186,7 @@ pub async fn serve(metrics: Arc<Metrics>, socket: TcpListener, stop: Cancellatio
     let handle = |stream, _| {
         let (metrics, stop) = (Arc::clone(&metrics), stop.clone());
         async move {
-            let answer = service_fn(|_: Request<Incoming>| {
+            let reply = service_fn(|_: Request<Incoming>| {
                 let response = Response::builder().header(CONTENT_TYPE, TEXT_FORMAT);
                 let body = Full::new(Bytes::from(metrics.text()));
                 async { Ok::<_, Infallible>(response.body(body).unwrap_or_default()) }
@@ -194,7 +194,7 @@ pub async fn serve(metrics: Arc<Metrics>, socket: TcpListener, stop: Cancellatio
             let mut server = http1::Builder::new();
             server.timer(TokioTimer::new()).header_read_timeout(HANDSHAKE_TIMEOUT);
             // A client that breaks its connection does not matter.
-            let _ = stop.run_until_cancelled(server.serve_connection(TokioIo::new(stream), answer)).await;
+            let _ = stop.run_until_cancelled(server.serve_connection(TokioIo::new(stream), reply)).await;
         }
     };
     accept(&TaskTracker::new(), &socket, &stop, handle).await;

@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::Settings;
+use crate::ProxyConfig;
 use crate::follow::pause;
 
 /// Interval after which a proxy that registers itself does so again, for agents that have lost it.
@@ -85,9 +85,9 @@ pub async fn with_defaults(client: &Client, mut registration: Json) -> Result<Js
 ///
 /// # Errors
 /// When there is no such proxy, or it needs what only Envoy can do.
-pub async fn settings_of(client: &Client, id: &str) -> Result<watch::Receiver<Settings>, String> {
+pub async fn settings_of(client: &Client, id: &str) -> Result<watch::Receiver<ProxyConfig>, String> {
     let registration = read(client, id, "").await?;
-    let (sender, receiver) = watch::channel(Settings::of_registration(&registration)?);
+    let (sender, receiver) = watch::channel(ProxyConfig::of_registration(&registration)?);
     let (client, id) = (client.clone(), id.to_owned());
     tokio::spawn(async move {
         let mut hash = registration["ContentHash"].as_str().unwrap_or_default().to_owned();
@@ -97,7 +97,7 @@ pub async fn settings_of(client: &Client, id: &str) -> Result<watch::Receiver<Se
                 Ok(registration) => {
                     failures = 0;
                     registration["ContentHash"].as_str().unwrap_or_default().clone_into(&mut hash);
-                    match Settings::of_registration(&registration) {
+                    match ProxyConfig::of_registration(&registration) {
                         Ok(settings) => drop(sender.send_if_modified(|current| {
                             let is_new = *current != settings;
                             *current = settings;

@@ -14,8 +14,8 @@ pub(crate) struct Destination {
 impl Destination {
     /// Reads a server name; `None` if it has another form.
     pub(crate) fn parse(name: &str) -> Option<Self> {
-        let (place, trust_domain) = name.split_once(".internal.")?;
-        let labels: Vec<&str> = place.split('.').collect();
+        let (location, trust_domain) = name.split_once(".internal.")?;
+        let labels: Vec<&str> = location.split('.').collect();
         let (subset, service, datacenter) = match labels[..] {
             [service, _, datacenter] => ("", service, datacenter),
             [subset, service, _, datacenter] => (subset, service, datacenter),

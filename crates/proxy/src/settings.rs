@@ -15,7 +15,7 @@ const LOCAL_ADDRESS: &str = "127.0.0.1";
 
 /// Everything that a proxy does.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Settings {
+pub struct ProxyConfig {
     /// Service that it represents.
     pub service: String,
     /// Listener for other proxies, if any.
@@ -99,7 +99,7 @@ impl fmt::Display for Listener {
     }
 }
 
-impl Settings {
+impl ProxyConfig {
     /// Returns all listeners.
     #[must_use]
     pub fn listeners(&self) -> Vec<Listener> {
@@ -198,9 +198,9 @@ mod tests {
                 ],
             },
         });
-        let settings = Settings::of_registration(&registration).unwrap();
-        let shown: Vec<String> = settings.listeners().iter().map(ToString::to_string).collect();
-        assert_eq!(shown, ["0.0.0.0:21000 => 127.0.0.1:80", "127.0.0.1:8181 => db", "[::1]:1 => q"]);
+        let settings = ProxyConfig::of_registration(&registration).unwrap();
+        let rendered: Vec<String> = settings.listeners().iter().map(ToString::to_string).collect();
+        assert_eq!(rendered, ["0.0.0.0:21000 => 127.0.0.1:80", "127.0.0.1:8181 => db", "[::1]:1 => q"]);
         assert_eq!((settings.service.as_str(), settings.upstreams[1].kind), ("web", UpstreamKind::PreparedQuery));
     }
 
@@ -210,21 +210,21 @@ mod tests {
         let registration = json!({
             "Kind": "mesh-gateway", "ID": "gateway", "Service": "gateway", "Port": 8443, "Proxy": {"Config": config},
         });
-        let shown: Vec<String> =
-            Settings::of_registration(&registration).unwrap().listeners().iter().map(ToString::to_string).collect();
-        assert_eq!(shown, ["0.0.0.0:8443 => mesh gateway", "127.0.0.1:9102 => metrics"]);
+        let rendered: Vec<String> =
+            ProxyConfig::of_registration(&registration).unwrap().listeners().iter().map(ToString::to_string).collect();
+        assert_eq!(rendered, ["0.0.0.0:8443 => mesh gateway", "127.0.0.1:9102 => metrics"]);
     }
 
     #[test]
     fn what_only_envoy_can_do_is_refused() {
         let refused = |proxy: Json| {
-            Settings::of_registration(&json!({"Kind": "connect-proxy", "ID": "p", "Proxy": proxy})).unwrap_err()
+            ProxyConfig::of_registration(&json!({"Kind": "connect-proxy", "ID": "p", "Proxy": proxy})).unwrap_err()
         };
         assert!(refused(json!({"Mode": "transparent"})).contains("use Envoy"));
         let peer = json!({"Upstreams": [{"DestinationName": "db", "DestinationPeer": "west", "LocalBindPort": 1}]});
         assert!(refused(peer).contains("mesh gateway"));
         assert_eq!(
-            Settings::of_registration(&json!({"ID": "web"})).unwrap_err(),
+            ProxyConfig::of_registration(&json!({"ID": "web"})).unwrap_err(),
             "service \"web\" is neither a sidecar proxy nor a mesh gateway; others need Envoy"
         );
     }

@@ -10,9 +10,9 @@ const SYNC_DIVISOR: u32 = 2;
 /// Maximum wait on slow disks.
 const WAIT_MAX: Duration = Duration::from_millis(2);
 /// Interval for checking for new entries.
-const LOOK: Duration = Duration::from_micros(50);
+const POLL_INTERVAL: Duration = Duration::from_micros(50);
 /// Maximum number of batches without a wait after unsuccessful waits.
-const RESTS_MAX: u32 = 64;
+const SKIPS_MAX: u32 = 64;
 
 /// Statistics of the writer thread about concurrent writes.
 #[derive(Debug, Default)]
@@ -22,9 +22,9 @@ pub struct GroupCommit {
     /// Recent duration of a sync.
     sync: Duration,
     /// Number of batches to write without a wait.
-    resting: u32,
+    skips_left: u32,
     /// Number of skipped waits after the next unsuccessful one.
-    rests: u32,
+    next_skips: u32,
 }
 
 impl GroupCommit {
@@ -34,11 +34,11 @@ impl GroupCommit {
         let begun = Instant::now();
         let mut is_complete = limit.is_zero();
         while !is_complete && begun.elapsed() < limit {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
             is_complete = pending() >= self.expected;
         }
         if !limit.is_zero() {
-            self.judge(pending() * 4 >= self.expected * 3);
+            self.adapt(pending() * 4 >= self.expected * 3);
         }
     }
 
@@ -47,17 +47,17 @@ impl GroupCommit {
         if pending >= self.expected || self.expected <= 1 {
             return Duration::ZERO;
         }
-        if self.resting > 0 {
-            self.resting -= 1;
+        if self.skips_left > 0 {
+            self.skips_left -= 1;
             return Duration::ZERO;
         }
         (self.sync / SYNC_DIVISOR).min(WAIT_MAX)
     }
 
     /// Waits less often after unsuccessful waits, because the expected writers do not write again.
-    fn judge(&mut self, was_worth_it: bool) {
-        self.rests = if was_worth_it { 0 } else { (self.rests * 2).clamp(1, RESTS_MAX) };
-        self.resting = self.rests;
+    fn adapt(&mut self, was_worth_it: bool) {
+        self.next_skips = if was_worth_it { 0 } else { (self.next_skips * 2).clamp(1, SKIPS_MAX) };
+        self.skips_left = self.next_skips;
     }
 
     /// Updates the statistics after a batch: the number of written entries, of entries that arrived meanwhile, and the
@@ -73,43 +73,43 @@ mod tests {
     use super::*;
 
     fn busy() -> GroupCommit {
-        let mut pace = GroupCommit::default();
+        let mut group_commit = GroupCommit::default();
         for _ in 0..20 {
-            pace.learn(30, 34, Duration::from_millis(3));
+            group_commit.learn(30, 34, Duration::from_millis(3));
         }
-        pace
+        group_commit
     }
 
     #[test]
     fn waits_briefly_for_recent_writers() {
-        let mut pace = busy();
-        assert_eq!(pace.limit(64), Duration::ZERO, "all are there");
-        let limit = pace.limit(34);
+        let mut group_commit = busy();
+        assert_eq!(group_commit.limit(64), Duration::ZERO, "all are there");
+        let limit = group_commit.limit(34);
         assert!(limit > Duration::from_millis(1) && limit < Duration::from_millis(2), "half a sync: {limit:?}");
-        pace.learn(30, 34, Duration::from_secs(1));
-        assert_eq!(pace.limit(34), WAIT_MAX);
+        group_commit.learn(30, 34, Duration::from_secs(1));
+        assert_eq!(group_commit.limit(34), WAIT_MAX);
     }
 
     #[test]
     fn one_writer_alone_never_waits() {
-        let mut pace = GroupCommit::default();
-        pace.learn(1, 0, Duration::from_millis(3));
-        assert_eq!(pace.limit(0), Duration::ZERO);
+        let mut group_commit = GroupCommit::default();
+        group_commit.learn(1, 0, Duration::from_millis(3));
+        assert_eq!(group_commit.limit(0), Duration::ZERO);
     }
 
     #[test]
     fn unsuccessful_waits_become_rare() {
-        let mut pace = busy();
+        let mut group_commit = busy();
         let mut waits = 0;
         for _ in 0..1000 {
-            if !pace.limit(1).is_zero() {
+            if !group_commit.limit(1).is_zero() {
                 waits += 1;
-                pace.judge(false);
+                group_commit.adapt(false);
             }
         }
         assert!((10..30).contains(&waits), "{waits}");
-        pace.resting = 0;
-        pace.judge(true);
-        assert!(!pace.limit(1).is_zero(), "a successful wait resets the skipped ones");
+        group_commit.skips_left = 0;
+        group_commit.adapt(true);
+        assert!(!group_commit.limit(1).is_zero(), "a successful wait resets the skipped ones");
     }
 }

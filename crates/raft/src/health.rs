@@ -42,13 +42,13 @@ impl RaftNode {
         }
         let members = self.configuration().servers;
         memory.1.retain(|id, _| members.iter().any(|member| member.id == *id));
-        let look = |member: &model::RaftServer| {
+        let evaluate = |member: &model::RaftServer| {
             let is_own = member.id == own;
             let known = servers.iter().find(|server| server.id == member.id);
             let peer = uuid::Uuid::parse_str(&member.id).ok().map(super::types::PeerId);
             let replicated = peer.and_then(|id| metrics.replication.as_ref()?.get(&id).copied().flatten());
-            let heard = peer.and_then(|id| metrics.heartbeat.as_ref()?.get(&id).copied().flatten());
-            let contact = if is_own { Some(Duration::ZERO) } else { heard.map(|at| at.elapsed()) };
+            let contacted = peer.and_then(|id| metrics.heartbeat.as_ref()?.get(&id).copied().flatten());
+            let contact = if is_own { Some(Duration::ZERO) } else { contacted.map(|at| at.elapsed()) };
             let held = if is_own { metrics.last_applied } else { replicated };
             let index = if is_own { last } else { held.index().unwrap_or(0) };
             let is_alive = is_own || known.is_some_and(|server| server.status == MemberStatus::Alive);
@@ -76,7 +76,7 @@ impl RaftNode {
             };
             (health, *since)
         };
-        members.iter().map(look).collect()
+        members.iter().map(evaluate).collect()
     }
 
     /// Returns the health of all servers.
@@ -98,13 +98,13 @@ impl RaftNode {
         config: &AutopilotConfig,
         metas: &BTreeMap<ServerId, BTreeMap<String, String>>,
     ) -> AutopilotState {
-        let looked: Vec<ServerHealth> = self.check_health(config).into_iter().map(|(health, _)| health).collect();
+        let evaluated: Vec<ServerHealth> = self.check_health(config).into_iter().map(|(health, _)| health).collect();
         let known = self.directory.servers();
         let is_replica = |id: &ServerId| known.iter().any(|server| server.id == *id && server.is_non_voter);
-        let voters = looked.iter().filter(|server| server.voter);
+        let voters = evaluated.iter().filter(|server| server.voter);
         let standbys =
-            looked.iter().filter(|server| !server.voter && server.healthy && !is_replica(&server.id)).count();
-        let failure_tolerance = tolerance(&looked);
+            evaluated.iter().filter(|server| !server.voter && server.healthy && !is_replica(&server.id)).count();
+        let failure_tolerance = tolerance(&evaluated);
         let state = |server: &ServerHealth| {
             let replica = is_replica(&server.id);
             let meta = metas.get(&server.id);
@@ -135,13 +135,13 @@ impl RaftNode {
             }
         };
         AutopilotState {
-            healthy: !looked.is_empty() && looked.iter().all(|server| server.healthy),
+            healthy: !evaluated.is_empty() && evaluated.iter().all(|server| server.healthy),
             failure_tolerance,
             optimistic_failure_tolerance: failure_tolerance + standbys as u64,
-            servers: looked.iter().map(|server| (server.id.clone(), state(server))).collect(),
-            leader: looked.iter().find(|server| server.leader).map(|server| server.id.clone()).unwrap_or_default(),
+            servers: evaluated.iter().map(|server| (server.id.clone(), state(server))).collect(),
+            leader: evaluated.iter().find(|server| server.leader).map(|server| server.id.clone()).unwrap_or_default(),
             voters: voters.map(|server| server.id.clone()).collect(),
-            read_replicas: looked.iter().map(|server| server.id.clone()).filter(is_replica).collect(),
+            read_replicas: evaluated.iter().map(|server| server.id.clone()).filter(is_replica).collect(),
         }
     }
 }

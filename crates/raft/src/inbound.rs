@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 
 use super::codec::get_append;
 use super::network::SnapshotPiece;
-use super::snapshot::{Receiving, SnapshotStore};
+use super::snapshot::{IncomingSnapshot, SnapshotStore};
 use super::state_machine::{Snapshot, StateMachine};
 use super::types::TypeConfig;
 use super::{blocking, metrics};
@@ -24,12 +24,12 @@ use super::{blocking, metrics};
 pub struct LastContact {
     started: Instant,
     /// Milliseconds since `started`, plus one; 0 means never.
-    heard: AtomicU64,
+    last_contact: AtomicU64,
 }
 
 impl Default for LastContact {
     fn default() -> Self {
-        Self { started: Instant::now(), heard: AtomicU64::new(0) }
+        Self { started: Instant::now(), last_contact: AtomicU64::new(0) }
     }
 }
 
@@ -39,14 +39,14 @@ impl LastContact {
     }
 
     fn note(&self) {
-        self.heard.store(self.now() + 1, Ordering::Relaxed);
+        self.last_contact.store(self.now() + 1, Ordering::Relaxed);
     }
 
     /// Returns the milliseconds since the last contact; `None` if there was none.
     #[must_use]
     pub fn millis(&self) -> Option<u64> {
-        let heard = self.heard.load(Ordering::Relaxed);
-        (heard > 0).then(|| self.now().saturating_sub(heard - 1))
+        let last_contact = self.last_contact.load(Ordering::Relaxed);
+        (last_contact > 0).then(|| self.now().saturating_sub(last_contact - 1))
     }
 }
 
@@ -55,7 +55,7 @@ impl LastContact {
 pub struct Inbound {
     raft: Raft<TypeConfig, StateMachine>,
     snapshots: SnapshotStore,
-    receiving: Arc<tokio::sync::Mutex<Option<(u64, Receiving)>>>,
+    receiving: Arc<tokio::sync::Mutex<Option<(u64, IncomingSnapshot)>>>,
     last_contact: Arc<LastContact>,
 }
 
@@ -77,19 +77,19 @@ impl Inbound {
                     Err(error) => return refuse(&error),
                 };
                 let (started, is_heartbeat) = (Instant::now(), request.entries.is_empty());
-                let answer = self.raft.append_entries(request).await;
+                let response = self.raft.append_entries(request).await;
                 (if is_heartbeat { &metrics::HEARTBEAT } else { &metrics::APPENDED }).since(started);
-                if matches!(&answer, Ok(answer) if !matches!(answer, AppendEntriesResponse::HigherVote(_))) {
+                if matches!(&response, Ok(response) if !matches!(response, AppendEntriesResponse::HigherVote(_))) {
                     self.last_contact.note();
                 }
-                reply(answer)
+                reply(response)
             }
             Method::Vote => match read(&payload) {
                 Ok(request) => {
                     let started = Instant::now();
-                    let answer = self.raft.vote(request).await;
+                    let response = self.raft.vote(request).await;
                     metrics::VOTED.since(started);
-                    reply(answer)
+                    reply(response)
                 }
                 Err(refusal) => refusal,
             },
@@ -113,7 +113,7 @@ impl Inbound {
             | Method::Offer
             | Method::Pull
             | Method::Push
-            | Method::Introduce => refuse(&"not a Raft method"),
+            | Method::AutoConfig => refuse(&"not a Raft method"),
         }
     }
 
@@ -162,8 +162,9 @@ impl Inbound {
             Ok::<_, std::io::Error>(Snapshot { meta, snapshot: data })
         });
         let snapshot = finished.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-        let answer = self.raft.install_full_snapshot(piece.vote, snapshot).await.map_err(|error| error.to_string())?;
-        Ok(Some(answer))
+        let response =
+            self.raft.install_full_snapshot(piece.vote, snapshot).await.map_err(|error| error.to_string())?;
+        Ok(Some(response))
     }
 }
 
@@ -175,6 +176,6 @@ fn refuse(cause: &dyn std::fmt::Display) -> Bytes {
     message::encode(&Err::<(), String>(cause.to_string()))
 }
 
-fn reply<T: Serialize, E: std::fmt::Display>(answer: Result<T, E>) -> Bytes {
-    message::encode(&answer.map_err(|error| error.to_string()))
+fn reply<T: Serialize, E: std::fmt::Display>(response: Result<T, E>) -> Bytes {
+    message::encode(&response.map_err(|error| error.to_string()))
 }

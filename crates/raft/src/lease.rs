@@ -42,12 +42,13 @@ impl Lease {
         let term = metrics.current_term;
         let is_alone =
             || matches!(metrics.membership_config.get_joint_config().as_slice(), [voters] if voters.len() == 1);
-        let is_heard = || metrics.last_quorum_acked.is_some_and(|heard| heard.into_inner().elapsed() < self.time);
+        let has_quorum =
+            || metrics.last_quorum_acked.is_some_and(|last_contact| last_contact.into_inner().elapsed() < self.time);
         metrics.state == ServerState::Leader
             && metrics.running_state.is_ok()
             && metrics.last_applied.is_some_and(|applied| applied.leader_id.term == term)
             && self.given_up.load(Ordering::SeqCst) != term
-            && (is_alone() || consistency != Consistency::Consistent && is_heard())
+            && (is_alone() || consistency != Consistency::Consistent && has_quorum())
     }
 }
 
@@ -66,7 +67,7 @@ mod tests {
     const TIME: Duration = Duration::from_millis(600);
 
     /// Returns the metrics of a leader of term 3 that has applied an entry of `applied_term`.
-    fn leader(voters: u64, applied_term: u64, heard: Option<Instant>) -> RaftMetrics<TypeConfig> {
+    fn leader(voters: u64, applied_term: u64, last_contact: Option<Instant>) -> RaftMetrics<TypeConfig> {
         let ids: BTreeSet<PeerId> = (1..=voters).map(PeerId::from).collect();
         let nodes = ids.iter().map(|id| (*id, Peer::default()));
         let membership = Membership::new(vec![ids.clone()], nodes.collect::<std::collections::BTreeMap<_, _>>());
@@ -76,7 +77,7 @@ mod tests {
         metrics.last_applied = Some(LogId::new_term_index(applied_term, 9));
         metrics.membership_config =
             std::sync::Arc::new(StoredMembership::new(None, membership.expect("nodes for all")));
-        metrics.last_quorum_acked = heard.map(SerdeInstant::new);
+        metrics.last_quorum_acked = last_contact.map(SerdeInstant::new);
         metrics
     }
 

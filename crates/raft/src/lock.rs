@@ -22,9 +22,9 @@ impl DataDirLock {
         match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             Ok(lock) => Ok(Self(lock)),
             Err((_, nix::errno::Errno::EWOULDBLOCK)) => {
-                let folder = data_dir.display();
+                let dir = data_dir.display();
                 let text =
-                    format!("data directory {folder} is in use by another process: stop it or set another -data-dir");
+                    format!("data directory {dir} is in use by another process: stop it or set another -data-dir");
                 Err(std::io::Error::new(std::io::ErrorKind::ResourceBusy, text))
             }
             Err((_, error)) => Err(naming(error.into())),
@@ -38,12 +38,12 @@ mod tests {
 
     #[test]
     fn a_second_process_is_rejected_with_the_path() {
-        let folder = tempfile::tempdir().unwrap();
-        let first = DataDirLock::take(folder.path()).unwrap();
-        let error = DataDirLock::take(folder.path()).unwrap_err().to_string();
+        let dir = tempfile::tempdir().unwrap();
+        let first = DataDirLock::take(dir.path()).unwrap();
+        let error = DataDirLock::take(dir.path()).unwrap_err().to_string();
         assert!(error.contains("in use by another process"), "{error}");
-        assert!(error.contains(&folder.path().display().to_string()), "{error}");
+        assert!(error.contains(&dir.path().display().to_string()), "{error}");
         drop(first);
-        DataDirLock::take(folder.path()).unwrap();
+        DataDirLock::take(dir.path()).unwrap();
     }
 }

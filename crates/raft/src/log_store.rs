@@ -23,8 +23,8 @@ use super::group_commit::GroupCommit;
 use super::metrics;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use super::wal::WalError;
-use super::wal::files::Folder;
-use super::wal::record::Marks;
+use super::wal::files::LogDir;
+use super::wal::record::LogMetadata;
 use super::wal::recovery::{Position, read_entry};
 use super::wal::writer::Writer;
 
@@ -43,7 +43,7 @@ fn tail_bytes_max() -> usize {
 
 #[derive(Default)]
 struct LogIndex {
-    marks: Marks,
+    marks: LogMetadata,
     last: Option<LogId>,
     /// Most recent entries, without gaps.
     tail: VecDeque<Entry>,
@@ -146,7 +146,7 @@ pub struct LogStore {
 
 #[derive(Clone)]
 struct Disk {
-    folder: Folder,
+    dir: LogDir,
     jobs: mpsc::Sender<Job>,
 }
 
@@ -171,8 +171,8 @@ impl LogStore {
     /// # Errors
     /// Returns an error if the folder cannot be used or the log is damaged.
     pub fn open(path: &Path) -> Result<Self, WalError> {
-        let folder = Folder::open(path)?;
-        let (writer, found) = Writer::open(folder.clone(), tail_bytes_max())?;
+        let dir = LogDir::open(path)?;
+        let (writer, found) = Writer::open(dir.clone(), tail_bytes_max())?;
         let positions_first = found.marks.first();
         let tail_bytes = found.tail.iter().map(entry_size).sum();
         let memory = LogIndex {
@@ -186,16 +186,17 @@ impl LogStore {
         };
         let memory = Arc::new(Mutex::new(memory));
         let (jobs, queue) = mpsc::channel(QUEUE_JOBS);
-        let scribe = LogWriter { writer, queue, memory: memory.clone(), positions: Vec::new(), waiters: Vec::new() };
+        let log_writer =
+            LogWriter { writer, queue, memory: memory.clone(), positions: Vec::new(), waiters: Vec::new() };
         if fault_injection::is_simulated() {
-            tokio::spawn(scribe.run_in_simulation());
-            return Ok(Self { memory, disk: Some(Disk { folder, jobs }) });
+            tokio::spawn(log_writer.run_in_simulation());
+            return Ok(Self { memory, disk: Some(Disk { dir, jobs }) });
         }
         std::thread::Builder::new()
             .name("raft-log".to_owned())
-            .spawn(move || scribe.run())
-            .map_err(super::wal::files::failed("start the writer thread for", folder.path()))?;
-        Ok(Self { memory, disk: Some(Disk { folder, jobs }) })
+            .spawn(move || log_writer.run())
+            .map_err(super::wal::files::failed("start the writer thread for", dir.path()))?;
+        Ok(Self { memory, disk: Some(Disk { dir, jobs }) })
     }
 
     async fn send(&self, job: Job) -> io::Result<()> {
@@ -228,7 +229,7 @@ impl LogStore {
         let Some(disk) = self.disk.clone() else { return Ok(warm) };
         let first = cold.first().map_or(0, |(index, _)| *index);
         let read = blocking::run_blocking(move || {
-            cold.iter().map(|(_, position)| read_entry(&disk.folder, *position)).collect::<Result<Vec<Entry>, _>>()
+            cold.iter().map(|(_, position)| read_entry(&disk.dir, *position)).collect::<Result<Vec<Entry>, _>>()
         });
         match read.await? {
             Ok(mut entries) => {
@@ -409,16 +410,16 @@ struct LogWriter {
 impl LogWriter {
     /// Runs on the current thread until the log is closed.
     fn run(mut self) {
-        let mut pace = GroupCommit::default();
+        let mut group_commit = GroupCommit::default();
         while let Some(job) = self.queue.blocking_recv() {
-            pace.gather(|| lock(&self.memory).unwritten());
+            group_commit.gather(|| lock(&self.memory).unwritten());
             let (begun, before) = (Instant::now(), lock(&self.memory).written());
             if self.write_batch(job).is_break() {
                 return;
             }
             let memory = lock(&self.memory);
             let written = memory.written().saturating_sub(before) as usize;
-            pace.learn(written, memory.unwritten(), begun.elapsed());
+            group_commit.learn(written, memory.unwritten(), begun.elapsed());
         }
     }
 

@@ -18,7 +18,7 @@ use openraft::raft::{
 };
 use rpc::connection::CallError;
 use rpc::directory::Directory;
-use rpc::frame::Lane;
+use rpc::frame::ConnectionKind;
 use rpc::message::{self, Method};
 use rpc::pool::{ConnectionPool, Target};
 use serde::de::DeserializeOwned;
@@ -31,7 +31,7 @@ use super::types::{LogId, Peer, PeerId, TypeConfig, Vote};
 use super::{blocking, metrics};
 
 /// Maximum number of concurrent append requests to one server. More than one only helps if there is network latency.
-const APPENDS_UNDER_WAY: usize = 8;
+const APPENDS_IN_FLIGHT: usize = 8;
 
 /// Timeout for a follower to store a batch. It is long, because disks can be slow: heartbeats detect failed followers,
 /// and connections to old addresses are closed immediately.
@@ -76,8 +76,8 @@ impl Network {
         Self { pool, directory }
     }
 
-    fn client(&self, target: PeerId, peer: &Peer, lane: Lane) -> Client {
-        Client { network: self.clone(), target, configured: peer.address, lane }
+    fn client(&self, target: PeerId, peer: &Peer, connection_kind: ConnectionKind) -> Client {
+        Client { network: self.clone(), target, configured: peer.address, connection_kind }
     }
 }
 
@@ -85,15 +85,15 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Client;
 
     async fn new_client(&mut self, target: PeerId, node: &Peer) -> Client {
-        self.client(target, node, Lane::Entries)
+        self.client(target, node, ConnectionKind::Entries)
     }
 
     async fn new_heartbeat_client(&mut self, target: PeerId, node: &Peer) -> Client {
-        self.client(target, node, Lane::Heartbeats)
+        self.client(target, node, ConnectionKind::Heartbeats)
     }
 
     async fn new_snapshot_client(&mut self, target: PeerId, node: &Peer) -> Client {
-        self.client(target, node, Lane::Snapshots)
+        self.client(target, node, ConnectionKind::Snapshots)
     }
 }
 
@@ -103,26 +103,26 @@ pub struct Client {
     network: Network,
     target: PeerId,
     configured: SocketAddr,
-    lane: Lane,
+    connection_kind: ConnectionKind,
 }
 
 impl Client {
     async fn call_on<T: DeserializeOwned>(
         &self,
-        lane: Lane,
+        connection_kind: ConnectionKind,
         method: Method,
         payload: Bytes,
         limit: Duration,
     ) -> RpcResult<T> {
         let address = self.network.directory.address(&self.target.to_server_id()).unwrap_or(self.configured);
-        let target = Target { address, server: Some(self.target.0), lane };
-        let answer =
+        let target = Target { address, server: Some(self.target.0), connection_kind };
+        let response =
             self.network.pool.call(target, method as u8, payload, limit).await.map_err(|error| match error {
                 CallError::NotSent(_) | CallError::Refused => RPCError::Unreachable(Unreachable::new(&error)),
                 CallError::Lost(_) => RPCError::Network(NetworkError::new(&error)),
             })?;
-        match message::decode::<Result<T, String>>(&answer) {
-            Ok(Ok(answer)) => Ok(answer),
+        match message::decode::<Result<T, String>>(&response) {
+            Ok(Ok(response)) => Ok(response),
             Ok(Err(cause)) => Err(RPCError::Unreachable(Unreachable::from_string(cause))),
             Err(error) => Err(RPCError::Unreachable(Unreachable::new(&error))),
         }
@@ -132,19 +132,19 @@ impl Client {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
         limit: Duration,
-    ) -> (AppendRange, RpcResult<Answer>) {
+    ) -> (AppendRange, RpcResult<AppendResponse>) {
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         let ends = AppendRange { prev: request.prev_log_id, last };
         let started = Instant::now();
-        let answer = self.call_on(self.lane, Method::Append, put_append(&request), limit).await;
-        if answer.is_ok() {
+        let response = self.call_on(self.connection_kind, Method::Append, put_append(&request), limit).await;
+        if response.is_ok() {
             metrics::replicated(self.target, request.entries.len(), started);
         }
-        (ends, answer)
+        (ends, response)
     }
 }
 
-type Answer = AppendEntriesResponse<TypeConfig>;
+type AppendResponse = AppendEntriesResponse<TypeConfig>;
 
 /// Log range of an append request.
 struct AppendRange {
@@ -159,7 +159,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> RpcResult<Answer> {
+    ) -> RpcResult<AppendResponse> {
         self.append(request, option.hard_ttl()).await.1
     }
 
@@ -172,23 +172,23 @@ impl RaftNetworkV2<TypeConfig> for Client {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let client = self.clone();
-        let answers = input
+        let responses = input
             .map(move |request| {
                 let client = client.clone();
                 async move { client.append(request, APPEND_TIMEOUT).await }
             })
-            .buffered(APPENDS_UNDER_WAY);
+            .buffered(APPENDS_IN_FLIGHT);
         // The stream ends with its input, or after the first response that is not a full success.
-        let results = answers.scan(false, |ended, (ends, answer)| {
+        let results = responses.scan(false, |ended, (ends, response)| {
             if *ended {
                 return std::future::ready(None);
             }
-            let result = answer.map(|answer| {
-                let is_partial = matches!(&answer, Answer::PartialSuccess(upto) if *upto != ends.last);
-                let result = match (answer, ends.prev) {
+            let result = response.map(|response| {
+                let is_partial = matches!(&response, AppendResponse::PartialSuccess(upto) if *upto != ends.last);
+                let result = match (response, ends.prev) {
                     // A conflict cannot occur at the start of the log, because there is no previous entry.
-                    (Answer::Conflict, None) => Ok(None),
-                    (answer, prev) => answer.into_stream_result(prev, ends.last),
+                    (AppendResponse::Conflict, None) => Ok(None),
+                    (response, prev) => response.into_stream_result(prev, ends.last),
                 };
                 *ended = is_partial || result.is_err();
                 result
@@ -205,7 +205,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        self.call_on(Lane::Heartbeats, Method::Vote, message::encode(&request), option.hard_ttl()).await
+        self.call_on(ConnectionKind::Heartbeats, Method::Vote, message::encode(&request), option.hard_ttl()).await
     }
 
     async fn pre_vote(
@@ -213,7 +213,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        self.call_on(Lane::Heartbeats, Method::PreVote, message::encode(&request), option.hard_ttl()).await
+        self.call_on(ConnectionKind::Heartbeats, Method::PreVote, message::encode(&request), option.hard_ttl()).await
     }
 
     async fn transfer_leader(
@@ -221,7 +221,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<TransferLeaderResponse<TypeConfig>> {
-        self.call_on(Lane::Heartbeats, Method::TransferLeader, message::encode(&request), option.hard_ttl()).await
+        self.call_on(ConnectionKind::Heartbeats, Method::TransferLeader, message::encode(&request), option.hard_ttl())
+            .await
     }
 
     async fn full_snapshot(
@@ -256,10 +257,10 @@ impl Client {
             let is_last = next >= length || bytes.is_empty();
             let piece = message::encode(&SnapshotPiece { vote, transfer, offset, is_last, bytes });
             let limit = if is_last { INSTALL_TIMEOUT } else { PIECE_TIMEOUT };
-            let answer: Option<SnapshotResponse<TypeConfig>> =
-                self.call_on(Lane::Snapshots, Method::SnapshotPiece, piece, limit).await?;
-            if let Some(answer) = answer {
-                return Ok(answer);
+            let response: Option<SnapshotResponse<TypeConfig>> =
+                self.call_on(ConnectionKind::Snapshots, Method::SnapshotPiece, piece, limit).await?;
+            if let Some(response) = response {
+                return Ok(response);
             }
             if is_last {
                 let cause = "the follower failed to install the snapshot";

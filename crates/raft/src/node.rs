@@ -127,7 +127,7 @@ impl RaftNode {
         directory: Directory,
         pool: ConnectionPool,
     ) -> Result<Self, StartError> {
-        let folder = settings.data_dir.as_ref().map(|folder| folder.join("raft"));
+        let dir = settings.data_dir.as_ref().map(|dir| dir.join("raft"));
         let lock = settings.data_dir.as_deref().map(DataDirLock::take).transpose().map_err(StartError::DataDir)?;
         if let Some(data_dir) = &settings.data_dir {
             super::recover::apply_peers_file(data_dir, settings.id).await?;
@@ -135,12 +135,11 @@ impl RaftNode {
                 super::recover::apply_setting(data_dir, settings.id, recovery).await?;
             }
         }
-        let log = match &folder {
-            Some(folder) => LogStore::open(&folder.join("wal"))?,
+        let log = match &dir {
+            Some(dir) => LogStore::open(&dir.join("wal"))?,
             None => LogStore::in_memory(),
         };
-        let snapshots =
-            SnapshotStore::open(folder.map(|folder| folder.join("snapshots"))).map_err(StartError::DataDir)?;
+        let snapshots = SnapshotStore::open(dir.map(|dir| dir.join("snapshots"))).map_err(StartError::DataDir)?;
         let config = settings.to_config().validate().map_err(|error| StartError::Raft(error.to_string()))?;
         let lease = Arc::new(Lease::new(Duration::from_millis(config.election_timeout_max)));
         let reader = store.reader();
@@ -261,11 +260,11 @@ impl RaftNode {
         let mut span = Span::part("raft.propose", Kind::Internal);
         let written = timeout(limit, self.raft.client_write(Command(command))).await;
         match written {
-            Ok(Ok(answer)) => {
-                let index = answer.log_id.index;
+            Ok(Ok(response)) => {
+                let index = response.log_id.index;
                 span.note("raft.index", || index.cast_signed());
                 span.run(async { metrics::trace_applied(index) }).await;
-                Ok(answer.data.0.unwrap_or(Outcome::Skipped))
+                Ok(response.data.0.unwrap_or(Outcome::Skipped))
             }
             Ok(Err(error)) => Err(not_done(error)),
             Err(_) => {
@@ -322,11 +321,11 @@ impl RaftNode {
     /// Executes a membership change after the current one, if any. A new leader often has to complete a change of its
     /// predecessor first.
     async fn change(&self, change: ChangeMembers<PeerId, Peer>) -> Result<(), ProposeError> {
-        self.change_keeping(change, false).await
+        self.change_retaining(change, false).await
     }
 
     /// Like [`Self::change`]. With `retain`, removed voters stay in the cluster as learners.
-    async fn change_keeping(&self, change: ChangeMembers<PeerId, Peer>, retain: bool) -> Result<(), ProposeError> {
+    async fn change_retaining(&self, change: ChangeMembers<PeerId, Peer>, retain: bool) -> Result<(), ProposeError> {
         let give_up = Instant::now() + CHANGE_TIMEOUT;
         let mut tries = 0;
         loop {
@@ -335,7 +334,7 @@ impl RaftNode {
             }
             match timeout_at(give_up, self.raft.change_membership(change.clone(), retain)).await {
                 Ok(Ok(_)) => return Ok(()),
-                Ok(Err(error)) if is_under_way(&error) && Instant::now() < give_up => pause(tries).await,
+                Ok(Err(error)) if is_in_progress(&error) && Instant::now() < give_up => pause(tries).await,
                 Ok(Err(error)) => return Err(not_done(error)),
                 Err(_) => {
                     let text = "timed out waiting for the Raft configuration change";
@@ -384,7 +383,7 @@ impl RaftNode {
         // Adding the learner again changes nothing, but waits until it has caught up.
         match timeout(CHANGE_TIMEOUT, self.raft.add_learner(id, peer, true)).await {
             Ok(Ok(_)) => self.promote(server.id).await,
-            Ok(Err(error)) if is_under_way(&error) => self.promote(server.id).await,
+            Ok(Err(error)) if is_in_progress(&error) => self.promote(server.id).await,
             Ok(Err(error)) => Err(not_done(error)),
             Err(_) => Err(ProposeError::Failed(RequestError::new(
                 ErrorKind::Failed,
@@ -399,7 +398,7 @@ impl RaftNode {
     /// See [`ProposeError`].
     pub async fn demote(&self, id: Uuid) -> Result<(), ProposeError> {
         let change = ChangeMembers::RemoveVoters(BTreeSet::from([PeerId(id)]));
-        self.change_keeping(change, true).await
+        self.change_retaining(change, true).await
     }
 
     /// Updates the address and the name of a member in the configuration.
@@ -506,13 +505,13 @@ async fn take_snapshots(raft: Raft<TypeConfig, StateMachine>, threshold: u64, in
         // The random interval prevents servers that were started together from writing their snapshots at the same
         // time.
         sleep(interval.max(SNAPSHOT_INTERVAL_MIN).mul_f64(rand::random_range(1.0..2.0))).await;
-        let (is_running, news) = {
+        let (is_running, changed) = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
             let covered = metrics.snapshot.index().unwrap_or(0);
             (metrics.running_state.is_ok(), metrics.last_applied.index().unwrap_or(0).saturating_sub(covered))
         };
-        if !is_running || (news >= threshold.max(1) && raft.trigger().snapshot().await.is_err()) {
+        if !is_running || (changed >= threshold.max(1) && raft.trigger().snapshot().await.is_err()) {
             return;
         }
     }
@@ -564,7 +563,7 @@ fn failed(error: &dyn std::fmt::Display) -> RequestError {
 }
 
 /// Returns whether a membership change was rejected because another one is in progress.
-fn is_under_way(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> bool {
+fn is_in_progress(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> bool {
     matches!(error, RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_))))
 }
 

@@ -25,7 +25,7 @@ use super::types::{Command, Membership, Peer, PeerId, SnapshotMeta, StoredMember
 pub const PEERS_FILE: &str = "peers.json";
 
 /// File in `raft/` with the name of the last `recover_raft` setting that was applied.
-const OBEYED_FILE: &str = "recovered";
+const APPLIED_FILE: &str = "recovered";
 
 /// Number of log entries that are read at once.
 const READ_ENTRIES: u64 = 1024;
@@ -132,13 +132,13 @@ pub async fn recover(
     is_dry: bool,
 ) -> Result<Recovery, RecoverError> {
     let membership = membership(own, peers)?;
-    let folder = data_dir.join("raft");
-    if !folder.join("wal").is_dir() {
-        let text = format!("there is no Raft log in {}: this server belongs to no cluster", folder.display());
+    let dir = data_dir.join("raft");
+    if !dir.join("wal").is_dir() {
+        let text = format!("there is no Raft log in {}: this server belongs to no cluster", dir.display());
         return Err(RecoverError::Peers(text));
     }
-    let mut log = LogStore::open(&folder.join("wal"))?;
-    let recovered = recover_log(&mut log, &folder, membership, is_dry).await;
+    let mut log = LogStore::open(&dir.join("wal"))?;
+    let recovered = recover_log(&mut log, &dir, membership, is_dry).await;
     log.close().await;
     let Built { before, last, undecided, state_index } = recovered?;
     Ok(Recovery { before, after: peers.to_vec(), last, undecided, state_index })
@@ -153,11 +153,11 @@ struct Built {
 
 async fn recover_log(
     log: &mut LogStore,
-    folder: &Path,
+    dir: &Path,
     membership: Membership,
     is_dry: bool,
 ) -> Result<Built, RecoverError> {
-    let snapshots = SnapshotStore::open(Some(folder.join("snapshots")))?;
+    let snapshots = SnapshotStore::open(Some(dir.join("snapshots")))?;
     let mut store = Store::new();
     let mut before = StoredMembership::default();
     let mut last = None;
@@ -226,10 +226,10 @@ pub async fn apply_peers_file(data_dir: &Path, own: Uuid) -> Result<(), RecoverE
 /// # Errors
 /// See [`RecoverError`].
 pub async fn apply_setting(data_dir: &Path, own: Uuid, recovery: &RaftRecovery) -> Result<(), RecoverError> {
-    let marker = data_dir.join("raft").join(OBEYED_FILE);
+    let marker = data_dir.join("raft").join(APPLIED_FILE);
     let own_text = own.to_string();
-    let is_obeyed = std::fs::read_to_string(&marker).is_ok_and(|name| name == recovery.id);
-    if is_obeyed || !recovery.peers.iter().any(|(id, _)| *id == own_text) {
+    let is_applied = std::fs::read_to_string(&marker).is_ok_and(|name| name == recovery.id);
+    if is_applied || !recovery.peers.iter().any(|(id, _)| *id == own_text) {
         return Ok(());
     }
     let peer = |(id, address): &(String, SocketAddr)| RecoveryPeer {

@@ -123,14 +123,14 @@ impl RaftNode {
 
     /// Checks the free disk space before a restore, because a full disk stops the server.
     fn check_space(&self, size: u64) -> Result<(), RequestError> {
-        let Some(folder) = &self.settings.data_dir else { return Ok(()) };
-        let Ok(disk) = nix::sys::statvfs::statvfs(folder) else { return Ok(()) };
+        let Some(dir) = &self.settings.data_dir else { return Ok(()) };
+        let Ok(disk) = nix::sys::statvfs::statvfs(dir) else { return Ok(()) };
         let free = disk.blocks_available().saturating_mul(disk.fragment_size());
         let needed = size.saturating_mul(2).saturating_add(SPARE_BYTES);
         if free < needed {
             return Err(failed(format!(
                 "not enough disk space: restoring takes {needed} bytes in {}, and {free} are free; nothing was changed",
-                folder.display()
+                dir.display()
             )));
         }
         Ok(())
@@ -148,12 +148,12 @@ struct ChunkWriter {
 
 impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let room = (CHUNK_BYTES - self.buffer.len()).min(bytes.len());
-        self.buffer.extend_from_slice(&bytes[..room]);
+        let free = (CHUNK_BYTES - self.buffer.len()).min(bytes.len());
+        self.buffer.extend_from_slice(&bytes[..free]);
         if self.buffer.len() == CHUNK_BYTES {
             self.flush()?;
         }
-        Ok(room)
+        Ok(free)
     }
 
     fn flush(&mut self) -> io::Result<()> {

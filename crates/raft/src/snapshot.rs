@@ -113,7 +113,7 @@ impl Read for Cursor {
 /// Snapshot store of a server. Clones share it.
 #[derive(Clone)]
 pub struct SnapshotStore {
-    folder: Option<PathBuf>,
+    dir: Option<PathBuf>,
     current: Arc<Mutex<Option<(SnapshotMeta, SnapshotData)>>>,
 }
 
@@ -122,12 +122,12 @@ impl SnapshotStore {
     ///
     /// # Errors
     /// Returns an error if the folder cannot be used or its snapshot cannot be read.
-    pub fn open(folder: Option<PathBuf>) -> io::Result<Self> {
+    pub fn open(dir: Option<PathBuf>) -> io::Result<Self> {
         let mut current = None;
-        if let Some(folder) = &folder {
-            std::fs::create_dir_all(folder)?;
-            remove_leftovers(folder)?;
-            let path = folder.join(CURRENT);
+        if let Some(dir) = &dir {
+            std::fs::create_dir_all(dir)?;
+            remove_leftovers(dir)?;
+            let path = dir.join(CURRENT);
             match File::open(&path) {
                 Ok(file) => {
                     let data = SnapshotData::File { file: Arc::new(file), temporary: None };
@@ -138,7 +138,7 @@ impl SnapshotStore {
                 Err(error) => return Err(naming(&path, &error)),
             }
         }
-        Ok(Self { folder, current: Arc::new(Mutex::new(current)) })
+        Ok(Self { dir, current: Arc::new(Mutex::new(current)) })
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Option<(SnapshotMeta, SnapshotData)>> {
@@ -157,14 +157,14 @@ impl SnapshotStore {
     /// # Errors
     /// Returns an error if writing fails. The current snapshot does not change in this case.
     pub fn build(&self, meta: &SnapshotMeta, state: &state::Snapshot) -> io::Result<(SnapshotMeta, SnapshotData)> {
-        let data = match &self.folder {
+        let data = match &self.dir {
             None => {
                 let mut bytes = Vec::new();
                 write(&mut bytes, meta, state)?;
                 SnapshotData::Memory(bytes.into())
             }
-            Some(folder) => {
-                let path = folder.join(format!("building-{:08x}.tmp", rand::random::<u32>()));
+            Some(dir) => {
+                let path = dir.join(format!("building-{:08x}.tmp", rand::random::<u32>()));
                 let file = File::options().read(true).write(true).create_new(true).open(&path)?;
                 let mut writer = BufWriter::with_capacity(256 * 1024, &file);
                 write(&mut writer, meta, state)?;
@@ -184,13 +184,13 @@ impl SnapshotStore {
     pub fn adopt(&self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<(SnapshotMeta, SnapshotData)> {
         let mut current = self.lock();
         let is_older = current.as_ref().is_some_and(|(other, _)| other.last_log_id > meta.last_log_id);
-        let data = match (data, &self.folder) {
-            (SnapshotData::File { file, temporary: Some(path) }, Some(folder)) => {
+        let data = match (data, &self.dir) {
+            (SnapshotData::File { file, temporary: Some(path) }, Some(dir)) => {
                 if is_older {
                     std::fs::remove_file(&path)?;
                 } else {
-                    std::fs::rename(&path, folder.join(CURRENT))?;
-                    File::open(folder)?.sync_all()?;
+                    std::fs::rename(&path, dir.join(CURRENT))?;
+                    File::open(dir)?.sync_all()?;
                 }
                 SnapshotData::File { file, temporary: None }
             }
@@ -206,15 +206,15 @@ impl SnapshotStore {
     ///
     /// # Errors
     /// Returns an error if its file cannot be created.
-    pub fn receive(&self) -> io::Result<Receiving> {
-        let target = match &self.folder {
+    pub fn receive(&self) -> io::Result<IncomingSnapshot> {
+        let target = match &self.dir {
             None => Target::Memory(Vec::new()),
-            Some(folder) => {
-                let path = folder.join(format!("receiving-{:08x}.tmp", rand::random::<u32>()));
+            Some(dir) => {
+                let path = dir.join(format!("receiving-{:08x}.tmp", rand::random::<u32>()));
                 Target::File(File::options().read(true).write(true).create_new(true).open(&path)?, path)
             }
         };
-        Ok(Receiving { target, length: 0 })
+        Ok(IncomingSnapshot { target, length: 0 })
     }
 }
 
@@ -226,12 +226,12 @@ enum Target {
 }
 
 /// Incoming snapshot. Dropping it deletes its file.
-pub struct Receiving {
+pub struct IncomingSnapshot {
     target: Target,
     length: u64,
 }
 
-impl Receiving {
+impl IncomingSnapshot {
     /// Returns the number of received bytes.
     #[must_use]
     pub fn length(&self) -> u64 {
@@ -266,7 +266,7 @@ impl Receiving {
     }
 }
 
-impl Drop for Receiving {
+impl Drop for IncomingSnapshot {
     fn drop(&mut self) {
         if let Target::File(_, path) = &self.target {
             // If this fails, the file is deleted at the next start.
@@ -285,8 +285,8 @@ fn write(output: &mut impl Write, meta: &SnapshotMeta, state: &state::Snapshot) 
     Ok(())
 }
 
-fn remove_leftovers(folder: &Path) -> io::Result<()> {
-    for entry in std::fs::read_dir(folder)? {
+fn remove_leftovers(dir: &Path) -> io::Result<()> {
+    for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "tmp") {
             std::fs::remove_file(path)?;

@@ -87,7 +87,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         let mut more = true;
         while more {
             let mut count = 0;
@@ -116,7 +116,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 };
                 self.applied = Some(entry.log_id);
                 if let Some(responder) = responder {
-                    answers.push((responder, Applied(outcome)));
+                    responses.push((responder, Applied(outcome)));
                 }
                 count += 1;
                 if count == BATCH_ENTRIES {
@@ -126,7 +126,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
             LAST_BATCH.store(count as u64, Ordering::Relaxed);
             retire(self.store()?.publish());
-            for (responder, applied) in answers.drain(..) {
+            for (responder, applied) in responses.drain(..) {
                 responder.send(applied);
             }
         }

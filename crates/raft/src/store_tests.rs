@@ -15,10 +15,10 @@ struct InMemory;
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for OnDisk {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
-        let folder = tempfile::tempdir().unwrap();
-        let log = LogStore::open(&folder.path().join("wal")).unwrap();
-        let snapshots = SnapshotStore::open(Some(folder.path().join("snapshots"))).unwrap();
-        Ok((folder, log, StateMachine::new(state::Store::new(), snapshots)))
+        let dir = tempfile::tempdir().unwrap();
+        let log = LogStore::open(&dir.path().join("wal")).unwrap();
+        let snapshots = SnapshotStore::open(Some(dir.path().join("snapshots"))).unwrap();
+        Ok((dir, log, StateMachine::new(state::Store::new(), snapshots)))
     }
 }
 

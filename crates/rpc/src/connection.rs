@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::frame::{Frame, FrameError, HandshakeRequest, HandshakeResponse, Kind, WELCOME_BYTES};
+use super::frame::{Frame, FrameError, HANDSHAKE_RESPONSE_BYTES, HandshakeRequest, HandshakeResponse, Kind};
 use super::limits;
 use super::wire::{Reader, Wire, Writer};
 use crate::tls::{Dial, reason};
@@ -42,27 +42,27 @@ impl CallError {
     }
 }
 
-type Waiting = HashMap<u64, oneshot::Sender<Result<Bytes, CallError>>>;
+type PendingCalls = HashMap<u64, oneshot::Sender<Result<Bytes, CallError>>>;
 
 struct Shared {
     /// Pending calls; `None` once the connection is closed.
-    waiting: Mutex<Option<Waiting>>,
+    waiting: Mutex<Option<PendingCalls>>,
     next_call: AtomicU64,
     closed: CancellationToken,
 }
 
 impl Shared {
-    fn with_waiting<R>(&self, act: impl FnOnce(&mut Option<Waiting>) -> R) -> R {
+    fn with_waiting<R>(&self, act: impl FnOnce(&mut Option<PendingCalls>) -> R) -> R {
         // The map stays valid if a thread panics while holding the lock, because entries are only inserted and removed.
         act(&mut self.waiting.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
     }
 
-    fn close(&self, why: &str) {
+    fn close(&self, reason: &str) {
         self.closed.cancel();
         if let Some(waiting) = self.with_waiting(Option::take) {
             for (_, sender) in waiting {
                 // The caller may have stopped waiting.
-                let _ = sender.send(Err(CallError::Lost(why.to_owned())));
+                let _ = sender.send(Err(CallError::Lost(reason.to_owned())));
             }
         }
     }
@@ -94,11 +94,11 @@ impl Drop for TakeBack<'_> {
 }
 
 impl Connection {
-    /// Opens a connection and sends the greeting.
+    /// Opens a connection and sends the handshake.
     ///
     /// # Errors
     /// Returns [`CallError::NotSent`] with the address and the cause.
-    pub async fn open(address: SocketAddr, greeting: HandshakeRequest, dial: Dial) -> Result<Self, CallError> {
+    pub async fn open(address: SocketAddr, hello: HandshakeRequest, dial: Dial) -> Result<Self, CallError> {
         let not_sent = |cause: String| CallError::NotSent(format!("cannot reach the server at {address}: {cause}"));
         let stream = match timeout(limits::CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => stream,
@@ -106,25 +106,25 @@ impl Connection {
             Err(_) => return Err(not_sent("connecting took too long".to_owned())),
         };
         tune(&stream).map_err(|error| not_sent(error.to_string()))?;
-        let greet = async {
+        let handshake = async {
             let mut wire = dial.wrap(stream).await?;
-            let mut answer = [0; WELCOME_BYTES];
+            let mut response = [0; HANDSHAKE_RESPONSE_BYTES];
             let exchange = async {
-                wire.writer.write_all(&greeting.encode()).await?;
+                wire.writer.write_all(&hello.encode()).await?;
                 wire.writer.flush().await?;
-                wire.reader.read_exact(&mut answer).await
+                wire.reader.read_exact(&mut response).await
             };
             // With TLS 1.3, the server's rejection of our certificate arrives in place of the response.
             exchange.await.map_err(|error: std::io::Error| reason(&error))?;
-            Ok::<_, String>((wire, answer))
+            Ok::<_, String>((wire, response))
         };
         // Boxed because the handshake state is large and connections are opened deep inside other futures.
-        let (wire, answer) = match timeout(limits::GREETING_TIMEOUT, Box::pin(greet)).await {
+        let (wire, response) = match timeout(limits::HANDSHAKE_TIMEOUT, Box::pin(handshake)).await {
             Ok(Ok(greeted)) => greeted,
             Ok(Err(cause)) => return Err(not_sent(cause)),
             Err(_) => return Err(not_sent("no response to the handshake".to_owned())),
         };
-        match HandshakeResponse::decode(answer) {
+        match HandshakeResponse::decode(response) {
             Ok(HandshakeResponse::Yes) => Ok(Self::run(wire)),
             Ok(HandshakeResponse::WrongServer) => Err(not_sent("another server has this address now".to_owned())),
             Ok(HandshakeResponse::WrongVersion) => Err(not_sent("it uses another version of the protocol".to_owned())),
@@ -139,7 +139,7 @@ impl Connection {
                 let text = "it wants a certificate: give this agent a cert_file and a key_file, or auto_encrypt.tls";
                 Err(not_sent(text.to_owned()))
             }
-            Ok(HandshakeResponse::NoIntroductions) => {
+            Ok(HandshakeResponse::AutoConfigDisabled) => {
                 let text = "it issues no certificates; set auto_encrypt.allow_tls or auto_config.authorization there";
                 Err(not_sent(text.to_owned()))
             }
@@ -147,7 +147,7 @@ impl Connection {
         }
     }
 
-    /// Runs calls over a connection whose greeting is complete.
+    /// Runs calls over a connection whose handshake is complete.
     #[must_use]
     pub fn run(wire: Wire) -> Self {
         let Wire { reader, writer } = wire;
@@ -169,8 +169,8 @@ impl Connection {
     }
 
     /// Closes the connection. All pending calls fail with [`CallError::Lost`].
-    pub fn close(&self, why: &str) {
-        self.shared.close(why);
+    pub fn close(&self, reason: &str) {
+        self.shared.close(reason);
     }
 
     /// Calls a method and waits for the response. There is no timeout; the caller sets one. Calls are sent in the order
@@ -181,7 +181,7 @@ impl Connection {
     pub async fn call(&self, method: u8, payload: Bytes) -> Result<Bytes, CallError> {
         let closed = || CallError::NotSent("the connection was closed".to_owned());
         let call = self.shared.next_call.fetch_add(1, Ordering::Relaxed);
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         let open = self.shared.with_waiting(|it| it.as_mut().map(|it| it.insert(call, sender)).is_some());
         if !open {
             return Err(closed());
@@ -191,7 +191,7 @@ impl Connection {
         if self.frames.send(frame).await.is_err() {
             return Err(closed());
         }
-        answer.await.unwrap_or_else(|_| Err(CallError::Lost("the connection was closed".to_owned())))
+        response.await.unwrap_or_else(|_| Err(CallError::Lost("the connection was closed".to_owned())))
     }
 }
 
@@ -241,7 +241,7 @@ pub(super) async fn write_frames(mut writer: Writer, mut queue: mpsc::Receiver<F
     }
     closed.cancel();
     // TLS signals the end of a connection (`close_notify`). It is not an error if this cannot be delivered.
-    let _ = timeout(limits::GOODBYE_TIMEOUT, writer.shutdown()).await;
+    let _ = timeout(limits::CLOSE_TIMEOUT, writer.shutdown()).await;
 }
 
 /// Reads the next frame. Returns `Ok(None)` at the end of the connection.
@@ -287,7 +287,7 @@ pub(super) enum ReadError {
 
 async fn read_replies(mut reader: Reader, shared: Arc<Shared>) {
     let mut buffer = BytesMut::new();
-    let why = loop {
+    let reason = loop {
         let read = tokio::select! {
             read = read_frame(&mut reader, &mut buffer, limits::FRAME_TO_CLIENT_MAX) => read,
             () = shared.closed.cancelled() => break "the connection was closed".to_owned(),
@@ -297,7 +297,7 @@ async fn read_replies(mut reader: Reader, shared: Arc<Shared>) {
             Ok(None) => break "the server closed the connection".to_owned(),
             Err(error) => break error.to_string(),
         };
-        let answer = match frame.kind {
+        let response = match frame.kind {
             Kind::Reply => Ok(frame.payload),
             Kind::Refused => Err(CallError::Refused),
             Kind::Call | Kind::Cancel => break "the server sent an unexpected frame".to_owned(),
@@ -305,8 +305,8 @@ async fn read_replies(mut reader: Reader, shared: Arc<Shared>) {
         let sender = shared.with_waiting(|it| it.as_mut().and_then(|it| it.remove(&frame.call)));
         if let Some(sender) = sender {
             // The caller may have stopped waiting.
-            let _ = sender.send(answer);
+            let _ = sender.send(response);
         }
     };
-    shared.close(&why);
+    shared.close(&reason);
 }

@@ -81,7 +81,7 @@ impl Directory {
     /// Replaces the servers known from gossip. `servers` contains all servers of this datacenter, regardless of their
     /// status. Connections to outdated addresses are closed, so that no caller waits for an unreachable server.
     pub fn update_from_gossip(&self, servers: Vec<KnownServer>) {
-        self.pool.set_tls_takers(servers.iter().filter(|it| it.takes_tls).map(|it| it.address).collect());
+        self.pool.set_tls_servers(servers.iter().filter(|it| it.takes_tls).map(|it| it.address).collect());
         let servers: BTreeMap<ServerId, KnownServer> = servers.into_iter().map(|it| (it.id.clone(), it)).collect();
         let left = self.with_table(|table| {
             if table.gossip == servers {
@@ -192,8 +192,8 @@ mod tests {
 
     #[tokio::test]
     async fn gossip_takes_precedence_over_stored_addresses_and_the_configuration() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("addresses.json");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("addresses.json");
         let id = ServerId::from("a");
         let directory = Directory::new(ConnectionPool::new(), Some(file.clone()));
         assert_eq!(directory.address(&id), None);

@@ -1,6 +1,6 @@
-//! Encoding of the greeting and of frames.
+//! Encoding of the handshake and of frames.
 //!
-//! The client's greeting consists of the protocol byte, the version, the lane, a zero byte, and the 16 bytes of the
+//! The client's handshake consists of the protocol byte, the version, the connection kind, a zero byte, and the 16 bytes of the
 //! expected server ID (zeros for any server). The server responds with the protocol byte, [`HandshakeResponse`] and two zero
 //! bytes. A frame consists of the length of the rest (u32), the kind (u8), the method (u8), the call number (u64) and
 //! the payload. All numbers are little-endian.
@@ -14,18 +14,18 @@ pub const PROTOCOL_BYTE: u8 = 0xC0;
 /// Version of the frame format and the methods.
 pub const VERSION: u8 = 1;
 
-/// Length of the client's greeting, in bytes.
-pub const GREETING_BYTES: usize = 20;
+/// Length of the client's handshake, in bytes.
+pub const HANDSHAKE_REQUEST_BYTES: usize = 20;
 
-/// Length of the response to the greeting, in bytes.
-pub const WELCOME_BYTES: usize = 4;
+/// Length of the response to the handshake, in bytes.
+pub const HANDSHAKE_RESPONSE_BYTES: usize = 4;
 
 /// Length of the header between the length field and the payload, in bytes.
 pub const HEADER_BYTES: usize = 10;
 
 /// Purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Lane {
+pub enum ConnectionKind {
     /// Requests from clients and other servers.
     Requests,
     /// Raft entries.
@@ -35,35 +35,35 @@ pub enum Lane {
     /// Raft snapshots.
     Snapshots,
     /// Requests for `auto_encrypt` and `auto_config` from agents without a certificate.
-    Introductions,
+    AutoConfig,
     /// Health checks of servers in other datacenters. On a shared connection, large responses would delay them.
     Probes,
 }
 
-impl Lane {
-    /// Returns whether the lane carries Raft messages, whose order must be preserved.
+impl ConnectionKind {
+    /// Returns whether the connection kind carries Raft messages, whose order must be preserved.
     #[must_use]
     pub fn is_of_raft(self) -> bool {
         matches!(self, Self::Entries | Self::Heartbeats | Self::Snapshots)
     }
 
     fn from_byte(byte: u8) -> Option<Self> {
-        [Self::Requests, Self::Entries, Self::Heartbeats, Self::Snapshots, Self::Introductions, Self::Probes]
+        [Self::Requests, Self::Entries, Self::Heartbeats, Self::Snapshots, Self::AutoConfig, Self::Probes]
             .into_iter()
-            .find(|lane| *lane as u8 == byte)
+            .find(|connection_kind| *connection_kind as u8 == byte)
     }
 }
 
-/// Greeting of the client.
+/// Handshake request of the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HandshakeRequest {
     /// Purpose of the connection.
-    pub lane: Lane,
+    pub connection_kind: ConnectionKind,
     /// ID of the expected server, because its address may have been reassigned. `None` accepts any server.
     pub server: Option<Uuid>,
 }
 
-/// Response to a greeting.
+/// Response to a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandshakeResponse {
     /// The connection is accepted.
@@ -81,22 +81,22 @@ pub enum HandshakeResponse {
     /// Clients without a certificate can only use `auto_encrypt` and `auto_config` on this server.
     WantsCertificate,
     /// `auto_encrypt` and `auto_config` are disabled on this server or not available to this client.
-    NoIntroductions,
+    AutoConfigDisabled,
 }
 
 impl HandshakeResponse {
     fn from_byte(byte: u8) -> Option<Self> {
         use HandshakeResponse::{
-            Full, NoIntroductions, NotAServer, WantsCertificate, WantsTls, WrongServer, WrongVersion, Yes,
+            AutoConfigDisabled, Full, NotAServer, WantsCertificate, WantsTls, WrongServer, WrongVersion, Yes,
         };
-        [Yes, WrongServer, WrongVersion, Full, NotAServer, WantsTls, WantsCertificate, NoIntroductions]
+        [Yes, WrongServer, WrongVersion, Full, NotAServer, WantsTls, WantsCertificate, AutoConfigDisabled]
             .into_iter()
             .find(|it| *it as u8 == byte)
     }
 
     /// Encodes the response.
     #[must_use]
-    pub fn encode(self) -> [u8; WELCOME_BYTES] {
+    pub fn encode(self) -> [u8; HANDSHAKE_RESPONSE_BYTES] {
         [PROTOCOL_BYTE, self as u8, 0, 0]
     }
 
@@ -104,7 +104,7 @@ impl HandshakeResponse {
     ///
     /// # Errors
     /// Returns an error if the bytes are not a valid response.
-    pub fn decode(bytes: [u8; WELCOME_BYTES]) -> Result<Self, FrameError> {
+    pub fn decode(bytes: [u8; HANDSHAKE_RESPONSE_BYTES]) -> Result<Self, FrameError> {
         match bytes {
             [PROTOCOL_BYTE, code, ..] => Self::from_byte(code).ok_or(FrameError::Handshake),
             _ => Err(FrameError::Handshake),
@@ -113,35 +113,35 @@ impl HandshakeResponse {
 }
 
 impl HandshakeRequest {
-    /// Encodes the greeting.
+    /// Encodes the handshake.
     #[must_use]
-    pub fn encode(self) -> [u8; GREETING_BYTES] {
-        let mut bytes = [0; GREETING_BYTES];
-        bytes[..4].copy_from_slice(&[PROTOCOL_BYTE, VERSION, self.lane as u8, 0]);
+    pub fn encode(self) -> [u8; HANDSHAKE_REQUEST_BYTES] {
+        let mut bytes = [0; HANDSHAKE_REQUEST_BYTES];
+        bytes[..4].copy_from_slice(&[PROTOCOL_BYTE, VERSION, self.connection_kind as u8, 0]);
         bytes[4..].copy_from_slice(self.server.unwrap_or(Uuid::nil()).as_bytes());
         bytes
     }
 
-    /// Decodes a greeting without its protocol byte.
+    /// Decodes a handshake without its protocol byte.
     ///
     /// # Errors
-    /// Returns an error if the version or the lane is unknown.
-    pub fn decode_after_first(bytes: [u8; GREETING_BYTES - 1]) -> Result<Self, FrameError> {
+    /// Returns an error if the version or the connection kind is unknown.
+    pub fn decode_after_first(bytes: [u8; HANDSHAKE_REQUEST_BYTES - 1]) -> Result<Self, FrameError> {
         if bytes[0] != VERSION {
             return Err(FrameError::Version(bytes[0]));
         }
-        let lane = Lane::from_byte(bytes[1]).ok_or(FrameError::Handshake)?;
+        let connection_kind = ConnectionKind::from_byte(bytes[1]).ok_or(FrameError::Handshake)?;
         let mut id = [0; 16];
         id.copy_from_slice(&bytes[3..]);
         let id = Uuid::from_bytes(id);
-        Ok(Self { lane, server: (!id.is_nil()).then_some(id) })
+        Ok(Self { connection_kind, server: (!id.is_nil()).then_some(id) })
     }
 }
 
 /// Error in data from a peer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Invalid greeting.
+    /// Invalid handshake.
     #[error("the peer did not send a valid greeting")]
     Handshake,
     /// Unsupported version.
@@ -229,11 +229,11 @@ mod tests {
     #[test]
     fn greeting_round_trips() {
         for server in [None, Some(Uuid::from_u128(7))] {
-            let greeting = HandshakeRequest { lane: Lane::Snapshots, server };
-            let bytes = greeting.encode();
+            let handshake = HandshakeRequest { connection_kind: ConnectionKind::Snapshots, server };
+            let bytes = handshake.encode();
             assert_eq!(bytes[0], PROTOCOL_BYTE);
-            let rest: [u8; GREETING_BYTES - 1] = bytes[1..].try_into().unwrap();
-            assert_eq!(HandshakeRequest::decode_after_first(rest), Ok(greeting));
+            let rest: [u8; HANDSHAKE_REQUEST_BYTES - 1] = bytes[1..].try_into().unwrap();
+            assert_eq!(HandshakeRequest::decode_after_first(rest), Ok(handshake));
         }
         assert_eq!(HandshakeResponse::decode(HandshakeResponse::Full.encode()), Ok(HandshakeResponse::Full));
         assert_eq!(HandshakeResponse::decode(*b"HTTP"), Err(FrameError::Handshake));

@@ -35,10 +35,10 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub const REFUSALS_MAX: usize = 64;
 
 /// Timeout for closing a TLS connection.
-pub const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
+pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Timeout for the TLS handshake and the greeting (`limits.rpc_handshake_timeout` on the server side).
-pub const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the TLS and RPC handshakes (`limits.rpc_handshake_timeout` on the server side).
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for receiving the rest of a frame and for a single write.
 pub const FRAME_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,7 +1,7 @@
-//! Server side of RPC connections: accepts them on the server port, handles the greeting, and passes calls to a
+//! Server side of RPC connections: accepts them on the server port, handles the handshake, and passes calls to a
 //! [`Handler`].
 //!
-//! Peers are untrusted. The greeting has a timeout, and the frame size and the numbers of connections and calls are
+//! Peers are untrusted. The handshake has a timeout, and the frame size and the numbers of connections and calls are
 //! limited.
 
 use std::collections::HashMap;
@@ -23,7 +23,9 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::connection::{read_frame, tune, write_frames};
-use super::frame::{Frame, GREETING_BYTES, HandshakeRequest, HandshakeResponse, Kind, Lane, PROTOCOL_BYTE};
+use super::frame::{
+    ConnectionKind, Frame, HANDSHAKE_REQUEST_BYTES, HandshakeRequest, HandshakeResponse, Kind, PROTOCOL_BYTE,
+};
 use super::limits;
 use super::wire::Wire;
 use crate::tls::AgentTls;
@@ -42,7 +44,7 @@ pub trait Handler: Send + Sync + 'static {
     fn is_for_servers(&self, method: u8) -> bool;
 
     /// Handles a call. On Raft lanes, responses are first polled in the order in which the calls arrived.
-    fn handle(&self, lane: Lane, method: u8, payload: Bytes) -> Answer;
+    fn handle(&self, connection_kind: ConnectionKind, method: u8, payload: Bytes) -> Answer;
 }
 
 /// Running listener. Dropping it stops accepting connections and closes the existing ones.
@@ -69,14 +71,14 @@ pub struct Admission {
     pub tls: Arc<AgentTls>,
     /// Maximum number of connections per client address; 0 disables the limit.
     pub per_address_max: usize,
-    /// Timeout for the TLS handshake and the greeting.
+    /// Timeout for the TLS and RPC handshakes.
     pub handshake_timeout: Duration,
 }
 
 impl Default for Admission {
     fn default() -> Self {
         let per_address_max = limits::CONNECTIONS_PER_ADDRESS_MAX;
-        Self { tls: AgentTls::off(), per_address_max, handshake_timeout: limits::GREETING_TIMEOUT }
+        Self { tls: AgentTls::off(), per_address_max, handshake_timeout: limits::HANDSHAKE_TIMEOUT }
     }
 }
 
@@ -186,7 +188,7 @@ async fn accept<H: Handler>(listener: TcpListener, shared: Arc<Shared<H>>) {
 
 async fn serve<H: Handler>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shared<H>>) -> io::Result<()> {
     tune(&stream)?;
-    let Some(_place) = ConnectionPermit::take(&shared, peer.ip()) else {
+    let Some(_permit) = ConnectionPermit::take(&shared, peer.ip()) else {
         tracing::warn!(%peer, "refused a server RPC connection: too many connections");
         return refuse(stream, &shared).await;
     };
@@ -196,12 +198,12 @@ async fn serve<H: Handler>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shar
         met = met => met.map_err(|_| io::Error::other("timed out waiting for the greeting"))??,
         () = shared.closed.cancelled() => return Ok(()),
     };
-    if let Some((wire, lane, is_server)) = met {
+    if let Some((wire, connection_kind, is_server)) = met {
         ACCEPTED.count();
-        if lane != Lane::Requests {
+        if connection_kind != ConnectionKind::Requests {
             RAFT.count();
         }
-        serve_calls(wire, lane, is_server, peer, &shared.handler, &shared.closed).await;
+        serve_calls(wire, connection_kind, is_server, peer, &shared.handler, &shared.closed).await;
     }
     Ok(())
 }
@@ -210,24 +212,24 @@ async fn serve<H: Handler>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shar
 async fn refuse<H>(mut stream: TcpStream, shared: &Shared<H>) -> io::Result<()> {
     let Ok(_permit) = shared.refusals.clone().try_acquire_owned() else { return Ok(()) };
     let tell = async {
-        let mut greeting = [0; GREETING_BYTES];
+        let mut handshake = [0; HANDSHAKE_REQUEST_BYTES];
         // Closing the socket with unread data would reset the connection and discard the response.
-        stream.read_exact(&mut greeting).await?;
-        if greeting[0] == PROTOCOL_BYTE {
+        stream.read_exact(&mut handshake).await?;
+        if handshake[0] == PROTOCOL_BYTE {
             stream.write_all(&HandshakeResponse::Full.encode()).await?;
         }
         io::Result::Ok(())
     };
-    timeout(limits::GOODBYE_TIMEOUT, tell).await.unwrap_or(Ok(()))
+    timeout(limits::CLOSE_TIMEOUT, tell).await.unwrap_or(Ok(()))
 }
 
-/// Handles the TLS handshake and the greeting. Returns the lane and whether the caller can send server-only requests,
+/// Handles the TLS and RPC handshakes. Returns the connection kind and whether the caller can send server-only requests,
 /// or `None` if the connection is rejected.
 async fn handshake<H>(
     stream: TcpStream,
     peer: SocketAddr,
     shared: &Shared<H>,
-) -> io::Result<Option<(Wire, Lane, bool)>> {
+) -> io::Result<Option<(Wire, ConnectionKind, bool)>> {
     if matches!(stream.peek(&mut [0]).await, Ok(0) | Err(_)) {
         // TCP health check that only tests whether the port is open.
         return Ok(None);
@@ -244,45 +246,51 @@ async fn handshake<H>(
         tracing::info!(%peer, "closed a server RPC connection: unrecognized RPC byte: {first}");
         return Ok(None);
     }
-    let mut rest = [0; GREETING_BYTES - 1];
+    let mut rest = [0; HANDSHAKE_REQUEST_BYTES - 1];
     wire.reader.read_exact(&mut rest).await?;
     let may_serve = shared.admission.tls.check_server(&caller);
-    let (welcome, lane) = match HandshakeRequest::decode_after_first(rest) {
+    let (response, connection_kind) = match HandshakeRequest::decode_after_first(rest) {
         Err(error) => {
             tracing::info!(%peer, %error, "refused a server RPC connection");
             (HandshakeResponse::WrongVersion, None)
         }
-        Ok(greeting) if greeting.server.is_some_and(|id| id != shared.server) => (HandshakeResponse::WrongServer, None),
-        Ok(greeting) => {
+        Ok(handshake) if handshake.server.is_some_and(|id| id != shared.server) => {
+            (HandshakeResponse::WrongServer, None)
+        }
+        Ok(handshake) => {
             let tls = &shared.admission.tls;
-            let (checked, refusal) = match greeting.lane {
-                Lane::Introductions => (tls.check_without_client_cert(&caller), HandshakeResponse::NoIntroductions),
-                Lane::Requests | Lane::Probes => (tls.check_known(&caller), HandshakeResponse::WantsCertificate),
-                Lane::Entries | Lane::Heartbeats | Lane::Snapshots => {
+            let (checked, refusal) = match handshake.connection_kind {
+                ConnectionKind::AutoConfig => {
+                    (tls.check_without_client_cert(&caller), HandshakeResponse::AutoConfigDisabled)
+                }
+                ConnectionKind::Requests | ConnectionKind::Probes => {
+                    (tls.check_known(&caller), HandshakeResponse::WantsCertificate)
+                }
+                ConnectionKind::Entries | ConnectionKind::Heartbeats | ConnectionKind::Snapshots => {
                     (tls.check_known(&caller).and_then(|()| may_serve.clone()), HandshakeResponse::NotAServer)
                 }
             };
             match checked {
-                Ok(()) => (HandshakeResponse::Yes, Some(greeting.lane)),
+                Ok(()) => (HandshakeResponse::Yes, Some(handshake.connection_kind)),
                 Err(cause) => {
-                    tracing::warn!(%peer, %cause, lane = ?greeting.lane, "refused a server RPC connection");
+                    tracing::warn!(%peer, %cause, connection_kind = ?handshake.connection_kind, "refused a server RPC connection");
                     (refusal, None)
                 }
             }
         }
     };
-    wire.writer.write_all(&welcome.encode()).await?;
+    wire.writer.write_all(&response.encode()).await?;
     wire.writer.flush().await?;
-    Ok(lane.map(|lane| (wire, lane, may_serve.is_ok())))
+    Ok(connection_kind.map(|connection_kind| (wire, connection_kind, may_serve.is_ok())))
 }
 
 /// Calls in flight on one connection, for cancellation.
-type Running = Arc<Mutex<HashMap<u64, AbortHandle>>>;
+type CallsInFlight = Arc<Mutex<HashMap<u64, AbortHandle>>>;
 
 /// Handles the calls of a connection until it closes.
 pub async fn serve_calls<H: Handler>(
     wire: Wire,
-    lane: Lane,
+    connection_kind: ConnectionKind,
     is_server: bool,
     peer: SocketAddr,
     handler: &H,
@@ -292,8 +300,8 @@ pub async fn serve_calls<H: Handler>(
     let (replies, queue) = mpsc::channel(limits::WRITE_QUEUE_FRAMES);
     let closed = closed.child_token();
     tokio::spawn(write_frames(writer, queue, closed.clone()));
-    let places = Arc::new(Semaphore::new(limits::CALLS_PER_CONNECTION_MAX));
-    let running = Running::default();
+    let permits = Arc::new(Semaphore::new(limits::CALLS_PER_CONNECTION_MAX));
+    let running = CallsInFlight::default();
     let mut buffer = BytesMut::new();
     loop {
         let read = tokio::select! {
@@ -315,14 +323,14 @@ pub async fn serve_calls<H: Handler>(
                 break;
             }
             Kind::Call => {
-                let Ok(place) = places.clone().try_acquire_owned() else {
+                let Ok(permit) = permits.clone().try_acquire_owned() else {
                     let refusal = Frame { kind: Kind::Refused, payload: Bytes::new(), ..frame };
                     if replies.send(refusal).await.is_err() {
                         break;
                     }
                     continue;
                 };
-                begin(handler, lane, frame, &replies, &running, place).await;
+                begin(handler, connection_kind, frame, &replies, &running, permit).await;
             }
             Kind::Cancel => {
                 let task = running.lock().unwrap_or_else(PoisonError::into_inner).remove(&frame.call);
@@ -348,16 +356,16 @@ pub async fn serve_calls<H: Handler>(
 
 async fn begin<H: Handler>(
     handler: &H,
-    lane: Lane,
+    connection_kind: ConnectionKind,
     frame: Frame,
     replies: &mpsc::Sender<Frame>,
-    running: &Running,
-    place: tokio::sync::OwnedSemaphorePermit,
+    running: &CallsInFlight,
+    permit: tokio::sync::OwnedSemaphorePermit,
 ) {
     let Frame { method, call, payload, .. } = frame;
-    let mut answer = handler.handle(lane, method, payload);
-    if lane.is_of_raft()
-        && let std::task::Poll::Ready(payload) = futures::poll!(&mut answer)
+    let mut response = handler.handle(connection_kind, method, payload);
+    if connection_kind.is_of_raft()
+        && let std::task::Poll::Ready(payload) = futures::poll!(&mut response)
     {
         // The queue is only closed if the connection is closing, which the read loop detects as well.
         let _ = replies.send(Frame { kind: Kind::Reply, method, call, payload }).await;
@@ -369,8 +377,8 @@ async fn begin<H: Handler>(
     // added.
     let mut list = running.lock().unwrap_or_else(PoisonError::into_inner);
     let task = tokio::spawn(async move {
-        let _place = place;
-        let payload = answer.await;
+        let _permit = permit;
+        let payload = response.await;
         on_list.lock().unwrap_or_else(PoisonError::into_inner).remove(&call);
         let _ = replies.send(Frame { kind: Kind::Reply, method, call, payload }).await;
     });

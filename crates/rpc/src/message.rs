@@ -45,7 +45,7 @@ pub enum Method {
     /// Sends a chunk as a `Push` and returns `Result<(), RequestError>`.
     Push = 33,
     /// Sends an `AutoConfigRequest` and returns `Result<AutoConfigResponse, RequestError>`.
-    Introduce = 48,
+    AutoConfig = 48,
 }
 
 impl Method {
@@ -53,7 +53,7 @@ impl Method {
     #[must_use]
     pub fn from_byte(byte: u8) -> Option<Self> {
         use Method::{
-            Across, Append, Forwarded, Introduce, Offer, Ping, PreVote, Pull, Push, Request, SnapshotPiece, ToPrimary,
+            Across, Append, AutoConfig, Forwarded, Offer, Ping, PreVote, Pull, Push, Request, SnapshotPiece, ToPrimary,
             TransferLeader, Vote,
         };
         [
@@ -70,7 +70,7 @@ impl Method {
             SnapshotPiece,
             Pull,
             Push,
-            Introduce,
+            AutoConfig,
         ]
         .into_iter()
         .find(|method| *method as u8 == byte)
@@ -80,9 +80,13 @@ impl Method {
     #[must_use]
     pub fn is_for_servers(self) -> bool {
         match self {
-            Self::Request | Self::Across | Self::ToPrimary | Self::Ping | Self::Pull | Self::Push | Self::Introduce => {
-                false
-            }
+            Self::Request
+            | Self::Across
+            | Self::ToPrimary
+            | Self::Ping
+            | Self::Pull
+            | Self::Push
+            | Self::AutoConfig => false,
             Self::Offer
             | Self::Forwarded
             | Self::Append
@@ -143,9 +147,9 @@ pub fn decode_request(payload: &[u8]) -> Result<(Request, Option<TraceContext>),
 ///
 /// # Errors
 /// Returns the server's error, or an error if the response cannot be decoded.
-pub fn decode_answer(payload: &[u8]) -> Result<Response, RequestError> {
+pub fn decode_response(payload: &[u8]) -> Result<Response, RequestError> {
     match decode::<Result<Response, RequestError>>(payload) {
-        Ok(answer) => answer.map_err(RequestError::over_rpc),
+        Ok(response) => response.map_err(RequestError::over_rpc),
         Err(error) => {
             Err(RequestError::new(ErrorKind::Unknown, format!("failed to decode the server's response: {error}"))
                 .over_rpc())

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 use super::connection::{CallError, Connection};
-use super::frame::{HandshakeRequest, Lane};
+use super::frame::{ConnectionKind, HandshakeRequest};
 use crate::tls::AgentTls;
 
 type Slot = Arc<tokio::sync::Mutex<Option<Connection>>>;
@@ -31,7 +31,7 @@ pub struct Target {
     /// ID of the server; `None` accepts any server at the address.
     pub server: Option<Uuid>,
     /// Connection to use.
-    pub lane: Lane,
+    pub connection_kind: ConnectionKind,
 }
 
 /// Function that replaces sockets in simulations. It gets the destination, the method, the payload and the timeout.
@@ -81,7 +81,7 @@ impl ConnectionPool {
     }
 
     /// Sets the addresses of the servers that support TLS.
-    pub fn set_tls_takers(&self, addresses: HashSet<SocketAddr>) {
+    pub fn set_tls_servers(&self, addresses: HashSet<SocketAddr>) {
         *self.take_tls.lock().unwrap_or_else(PoisonError::into_inner) = addresses;
     }
 
@@ -100,8 +100,12 @@ impl ConnectionPool {
         let takes_tls = self.take_tls.lock().unwrap_or_else(PoisonError::into_inner).contains(&target.address);
         let opened = match self.tls.dial(takes_tls, self.datacenter.as_deref()) {
             Ok(dial) => {
-                Connection::open(target.address, HandshakeRequest { lane: target.lane, server: target.server }, dial)
-                    .await
+                Connection::open(
+                    target.address,
+                    HandshakeRequest { connection_kind: target.connection_kind, server: target.server },
+                    dial,
+                )
+                .await
             }
             Err(cause) => Err(CallError::NotSent(cause)),
         };
@@ -129,7 +133,7 @@ impl ConnectionPool {
         let started = Instant::now();
         let connection = self.connection_within(target, limit).await?;
         match timeout(limit.saturating_sub(started.elapsed()), connection.call(method, payload)).await {
-            Ok(answer) => answer,
+            Ok(response) => response,
             Err(_) => Err(no_answer(target, limit)),
         }
     }
@@ -147,7 +151,7 @@ impl ConnectionPool {
         let connection = self.connection_within(target, limit).await?;
         let started = Instant::now();
         match timeout(limit, connection.call(method, Bytes::new())).await {
-            Ok(answer) => answer.map(|_| started.elapsed()),
+            Ok(response) => response.map(|_| started.elapsed()),
             Err(_) => Err(no_answer(target, limit)),
         }
     }
@@ -159,8 +163,8 @@ impl ConnectionPool {
         }
     }
 
-    /// Closes all connections to an address. Pending calls fail with `why` as the reason.
-    pub fn close_address(&self, address: SocketAddr, why: &str) {
+    /// Closes all connections to an address. Pending calls fail with `reason` as the reason.
+    pub fn close_address(&self, address: SocketAddr, reason: &str) {
         let slots: Vec<Slot> = self.with_slots(|slots| {
             let gone: Vec<Target> = slots.keys().filter(|it| it.address == address).copied().collect();
             gone.iter().filter_map(|target| slots.remove(target)).collect()
@@ -170,7 +174,7 @@ impl ConnectionPool {
             if let Ok(mut open) = slot.try_lock()
                 && let Some(connection) = open.take()
             {
-                connection.close(why);
+                connection.close(reason);
             }
         }
     }

@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use super::connection::CallError;
 use super::directory::{Directory, KnownServer};
-use super::frame::Lane;
+use super::frame::ConnectionKind;
 use super::limits;
 use super::message::{self, Method};
 use super::pool::{ConnectionPool, Target};
@@ -30,7 +30,7 @@ use super::transfer::{self, PIECE_TIMEOUT, push_timeout};
 /// Consul's error message if no server is known.
 pub const NO_SERVERS: &str = "No known Consul servers";
 
-struct Sticky {
+struct PreferredServer {
     server: ServerId,
     until: Instant,
 }
@@ -40,7 +40,7 @@ pub struct Router {
     datacenter: String,
     pool: ConnectionPool,
     directory: Directory,
-    sticky: Mutex<Option<Sticky>>,
+    sticky: Mutex<Option<PreferredServer>>,
     hold: Duration,
     rates: Arc<Rates>,
 }
@@ -90,7 +90,7 @@ impl Router {
         let mut random = rand::rng();
         let server = candidates.choose(&mut random)?.clone();
         let stay = Duration::from_secs(random.random_range(120..180));
-        *sticky = Some(Sticky { server: server.id.clone(), until: now + stay });
+        *sticky = Some(PreferredServer { server: server.id.clone(), until: now + stay });
         Some(server)
     }
 
@@ -101,11 +101,11 @@ impl Router {
     /// reached within the hold timeout (seven seconds by default).
     pub async fn call(&self, request: Request) -> Result<Response, RequestError> {
         let span = Span::part("rpc", Kind::Client);
-        let answer = span.run(self.ask(request)).await;
-        span.end_with(answer)
+        let response = span.run(self.send_request(request)).await;
+        span.end_with(response)
     }
 
-    async fn ask(&self, request: Request) -> Result<Response, RequestError> {
+    async fn send_request(&self, request: Request) -> Result<Response, RequestError> {
         self.rates.before_sending()?;
         let may_repeat = message::is_read(&request);
         let limit = message::time_limit(&request);
@@ -121,15 +121,18 @@ impl Router {
                 sleep(limits::HOLD_RETRY).await;
                 continue;
             };
-            let target =
-                Target { address: server.address, server: Uuid::parse_str(&server.id).ok(), lane: Lane::Requests };
+            let target = Target {
+                address: server.address,
+                server: Uuid::parse_str(&server.id).ok(),
+                connection_kind: ConnectionKind::Requests,
+            };
             let error = match self.pool.call(target, Method::Request as u8, payload.clone(), limit).await {
-                Ok(payload) => match message::decode_answer(&payload) {
+                Ok(payload) => match message::decode_response(&payload) {
                     Err(error) if may_repeat && error.kind == ErrorKind::Unknown && Instant::now() < give_up => {
                         sleep(limits::HOLD_RETRY).await;
                         continue;
                     }
-                    answer => return answer,
+                    response => return response,
                 },
                 Err(error) => error,
             };
@@ -171,7 +174,7 @@ impl Router {
 }
 
 impl RequestHandler for Router {
-    fn answer_at_once(&self, _: &Request) -> Option<Result<Response, RequestError>> {
+    fn respond_immediately(&self, _: &Request) -> Option<Result<Response, RequestError>> {
         None
     }
 

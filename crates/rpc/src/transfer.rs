@@ -10,7 +10,7 @@ use server::request::{ErrorKind, RequestError};
 use uuid::Uuid;
 
 use crate::directory::Directory;
-use crate::frame::Lane;
+use crate::frame::ConnectionKind;
 use crate::message::{self, Method};
 use crate::pool::{ConnectionPool, Target};
 use crate::router::to_request_error;
@@ -40,16 +40,16 @@ pub async fn call_server<T: DeserializeOwned>(
 ) -> Result<T, RequestError> {
     let unknown = || RequestError::new(ErrorKind::Unknown, format!("unknown server {server}"));
     let address = directory.address(server).ok_or_else(unknown)?;
-    let target = Target { address, server: Uuid::parse_str(server).ok(), lane: Lane::Requests };
-    let answer = pool.call(target, method as u8, payload, limit).await.map_err(|error| to_request_error(&error))?;
-    decode(&answer)
+    let target = Target { address, server: Uuid::parse_str(server).ok(), connection_kind: ConnectionKind::Requests };
+    let response = pool.call(target, method as u8, payload, limit).await.map_err(|error| to_request_error(&error))?;
+    decode(&response)
 }
 
 /// Decodes the response to a transfer call.
 ///
 /// # Errors
 /// Returns the server's error, or an error if the response cannot be decoded.
-pub fn decode<T: DeserializeOwned>(answer: &[u8]) -> Result<T, RequestError> {
+pub fn decode<T: DeserializeOwned>(response: &[u8]) -> Result<T, RequestError> {
     let unreadable = |error: rmp_serde::decode::Error| RequestError::new(ErrorKind::Unknown, error.to_string());
-    message::decode::<Result<T, RequestError>>(answer).map_err(unreadable)?
+    message::decode::<Result<T, RequestError>>(response).map_err(unreadable)?
 }

@@ -9,7 +9,7 @@ pub type Reader = Box<dyn AsyncRead + Send + Unpin>;
 /// Writing half of a connection.
 pub type Writer = Box<dyn AsyncWrite + Send + Unpin>;
 
-/// Connection that is ready for the greeting.
+/// Connection that is ready for the handshake.
 pub struct Wire {
     /// Incoming data.
     pub reader: Reader,

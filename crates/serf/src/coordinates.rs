@@ -20,12 +20,12 @@ const RATE: f64 = 64.0;
 /// Returns the coordinate of this agent.
 #[must_use]
 pub fn own(lan: &Pool) -> Coordinate {
-    shown(&lan.coordinate())
+    to_model(&lan.coordinate())
 }
 
 /// Converts a coordinate to the format of the API.
 #[must_use]
-pub fn shown(known: &crate::Coordinate) -> Coordinate {
+pub fn to_model(known: &crate::Coordinate) -> Coordinate {
     Coordinate { vec: known.vec.to_vec(), error: known.error, adjustment: known.adjustment, height: known.height }
 }
 

@@ -33,7 +33,7 @@ pub(super) async fn run(
     }
     let mut tasks = JoinSet::new();
     tasks.spawn(streams::accept(shared.clone(), tcp));
-    let keeper = snapshot.map(|path| tokio::spawn(known_peers::persist(shared.clone(), path, rejoins)));
+    let persist_task = snapshot.map(|path| tokio::spawn(known_peers::persist(shared.clone(), path, rejoins)));
     let mut buffer = vec![0; DATAGRAM_MAX];
     while !shared.stop.is_cancelled() {
         let (outputs, next) = shared.turn();
@@ -65,8 +65,8 @@ pub(super) async fn run(
     for output in outputs {
         put_out(&shared, &udp, &mut tasks, output).await;
     }
-    if let Some(keeper) = keeper
-        && let Err(error) = keeper.await
+    if let Some(persist_task) = persist_task
+        && let Err(error) = persist_task.await
     {
         tracing::error!(%error, "the task that stores known peers failed");
     }

@@ -89,9 +89,9 @@ impl Resolver {
         }
         let unresolved = |cause: String| JoinError::Unresolved { host: host.clone(), cause };
         let dns = self.dns.as_ref().ok_or_else(|| unresolved("no name servers are configured".to_owned()))?;
-        let answer = dns.lookup_ip(host.as_str()).await.map_err(|error| unresolved(error.to_string()))?;
+        let response = dns.lookup_ip(host.as_str()).await.map_err(|error| unresolved(error.to_string()))?;
         let addresses: Vec<SocketAddr> =
-            answer.iter().take(ADDRESSES_PER_ENTRY_MAX).map(|ip| SocketAddr::new(ip, port)).collect();
+            response.iter().take(ADDRESSES_PER_ENTRY_MAX).map(|ip| SocketAddr::new(ip, port)).collect();
         if addresses.is_empty() { Err(unresolved("no such host".to_owned())) } else { Ok(addresses) }
     }
 }
@@ -194,13 +194,14 @@ pub async fn retry_join(
             tracing::info!(target: "agent::join", tries, "Join completed");
             return Ok(());
         }
-        let shown = if failures.is_empty() { "only this agent answers there".to_owned() } else { failures.join("; ") };
+        let rendered =
+            if failures.is_empty() { "only this agent answers there".to_owned() } else { failures.join("; ") };
         if settings.tries_max > 0 && tries >= settings.tries_max {
-            return Err(JoinExhausted(shown));
+            return Err(JoinExhausted(rendered));
         }
         let (is_alone, retry_in_ms) = (failures.is_empty(), wait.as_millis() as u64);
         if !is_alone {
-            tracing::warn!(target: "agent::join", tries, retry_in_ms, error = shown, "Join failed, will retry");
+            tracing::warn!(target: "agent::join", tries, retry_in_ms, error = rendered, "Join failed, will retry");
         } else if !was_alone {
             // Log this only once, because the only server of a cluster never finds another one.
             tracing::info!(target: "agent::join", tries, "No other agent at the addresses of retry_join yet, will retry");

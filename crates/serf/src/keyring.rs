@@ -62,8 +62,8 @@ impl From<KeyReport> for WireReport {
 }
 
 impl From<WireReport> for KeyReport {
-    fn from(told: WireReport) -> Self {
-        Self { error: told.error, ..told.report }
+    fn from(report: WireReport) -> Self {
+        Self { error: report.error, ..report.report }
     }
 }
 
@@ -80,16 +80,16 @@ pub async fn run(pool: &Pool, operation: KeyOperation, key: &str, relay_factor: 
         relay_factor,
         ..QueryRequest::default()
     };
-    match pool.ask(question).await {
-        Ok(answers) => sum_up(&answers),
+    match pool.send_query(question).await {
+        Ok(responses) => sum_up(&responses),
         Err(error) => failed(error.to_string()),
     }
 }
 
-fn sum_up(answers: &QueryResponses) -> KeyReport {
-    let mut report = KeyReport { num_nodes: answers.asked, ..KeyReport::default() };
+fn sum_up(responses: &QueryResponses) -> KeyReport {
+    let mut report = KeyReport { num_nodes: responses.asked, ..KeyReport::default() };
     let mut failures = 0;
-    for (node, payload) in &answers.answers {
+    for (node, payload) in &responses.responses {
         let (result, message) = match SerfMessage::decode(payload) {
             Ok(SerfMessage::KeyResponse { result, message, keys, primary }) => {
                 for key in keys {
@@ -107,7 +107,7 @@ fn sum_up(answers: &QueryResponses) -> KeyReport {
             report.messages.insert(node.clone(), message);
         }
     }
-    let (asked, answered) = (report.num_nodes, answers.answers.len());
+    let (asked, answered) = (report.num_nodes, responses.responses.len());
     if failures > 0 {
         report.error = Some(format!("{failures}/{asked} nodes reported failure"));
     } else if answered != asked {
@@ -134,7 +134,7 @@ pub fn errors(reports: &[KeyReport]) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn said(result: bool, message: &str, keys: &[&str]) -> Vec<u8> {
+    fn key_response(result: bool, message: &str, keys: &[&str]) -> Vec<u8> {
         let keys: Vec<String> = keys.iter().map(|key| (*key).to_owned()).collect();
         let primary = keys.first().cloned().unwrap_or_default();
         SerfMessage::KeyResponse { result, message: message.to_owned(), keys, primary }.encode()
@@ -142,19 +142,20 @@ mod tests {
 
     #[test]
     fn failures_and_silence_are_errors() {
-        let answers = |list: &[(&str, Vec<u8>)]| QueryResponses {
+        let responses = |list: &[(&str, Vec<u8>)]| QueryResponses {
             asked: 2,
             acks: Vec::new(),
-            answers: list.iter().map(|(node, said)| ((*node).to_owned(), said.clone())).collect(),
+            responses: list.iter().map(|(node, key_response)| ((*node).to_owned(), key_response.clone())).collect(),
         };
-        let good = sum_up(&answers(&[("a", said(true, "", &["k1", "k2"])), ("b", said(true, "", &["k1"]))]));
+        let good =
+            sum_up(&responses(&[("a", key_response(true, "", &["k1", "k2"])), ("b", key_response(true, "", &["k1"]))]));
         assert_eq!((good.error.as_deref(), good.keys["k1"], good.keys["k2"], good.primary_keys["k1"]), (None, 2, 1, 2));
-        let silent = sum_up(&answers(&[("a", said(true, "", &[]))]));
+        let silent = sum_up(&responses(&[("a", key_response(true, "", &[]))]));
         assert_eq!(silent.error.as_deref(), Some("1/2 nodes reported success"));
-        let bad = sum_up(&answers(&[("a", said(true, "", &[])), ("b", said(false, "no", &[]))]));
+        let bad = sum_up(&responses(&[("a", key_response(true, "", &[])), ("b", key_response(false, "no", &[]))]));
         assert_eq!(bad.error.as_deref(), Some("1/2 nodes reported failure"));
         let bad = KeyReport { datacenter: "dc1".to_owned(), ..bad };
         assert_eq!(errors(&[bad, good]), ["dc1 (LAN) error: 1/2 nodes reported failure", "b: no"]);
-        assert_eq!(sum_up(&answers(&[("a", vec![1, 2])])).messages["a"], "Invalid key query response");
+        assert_eq!(sum_up(&responses(&[("a", vec![1, 2])])).messages["a"], "Invalid key query response");
     }
 }

@@ -55,8 +55,8 @@ pub fn write(path: &Path, keys: &[Vec<u8>]) -> Result<(), KeyringFileError> {
     let io = |cause| KeyringFileError::Io { verb: "write", path: path.to_owned(), cause };
     let lines: Vec<String> = keys.iter().map(|key| format!("  \"{}\"", model::encode_base64(key))).collect();
     let text = format!("[\n{}\n]", lines.join(",\n"));
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder).map_err(io)?;
+    if let Some(dir) = path.parent() {
+        std::fs::create_dir_all(dir).map_err(io)?;
     }
     let fresh = path.with_extension("keyring.new");
     let mut options = std::fs::OpenOptions::new();
@@ -76,8 +76,8 @@ mod tests {
     #[test]
     fn keys_survive_and_only_the_owner_reads_them() {
         use std::os::unix::fs::PermissionsExt as _;
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("serf/local.keyring");
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("serf/local.keyring");
         assert!(read(&path).expect("absent is fine").is_none());
         let keys = vec![vec![1; 16], vec![2; 32]];
         write(&path, &keys).expect("written");

@@ -112,15 +112,15 @@ pub enum PoolError {
 /// Handle of a running pool. Cloning is cheap; the sockets are closed by [`Pool::shutdown`] or when the last clone is
 /// dropped.
 #[derive(Clone, Debug)]
-pub struct Pool(Arc<Running>);
+pub struct Pool(Arc<PoolTasks>);
 
 #[derive(Debug)]
-struct Running {
+struct PoolTasks {
     shared: Arc<Shared>,
     task: tokio::sync::Mutex<Option<JoinHandle<()>>>,
 }
 
-impl Drop for Running {
+impl Drop for PoolTasks {
     fn drop(&mut self) {
         self.shared.stop.cancel();
     }
@@ -160,7 +160,7 @@ impl Pool {
         core.allow_only(config.networks);
         let shared = Arc::new(Shared::new(core, config.bind.ip(), keyring_file));
         let task = tokio::spawn(driver::run(shared.clone(), tcp, udp, config.snapshot, config.rejoins_after_leave));
-        let pool = Pool(Arc::new(Running { shared, task: tokio::sync::Mutex::new(Some(task)) }));
+        let pool = Pool(Arc::new(PoolTasks { shared, task: tokio::sync::Mutex::new(Some(task)) }));
         let known: Vec<_> = known.into_iter().filter(|addr| *addr != advertise).collect();
         if !known.is_empty() {
             tokio::spawn(known_peers::rejoin(pool.0.shared.clone(), known));
@@ -249,10 +249,10 @@ impl Pool {
     }
 
     /// Sends a query to all members, including this node, and waits for all responses or the timeout.
-    pub async fn ask(&self, question: QueryRequest) -> Result<QueryResponses, PoolError> {
-        let wait = self.0.shared.ask(question)?;
+    pub async fn send_query(&self, question: QueryRequest) -> Result<QueryResponses, PoolError> {
+        let wait = self.0.shared.send_query(question)?;
         tokio::select! {
-            answers = wait => answers.map_err(|_| PoolError::Stopped),
+            responses = wait => responses.map_err(|_| PoolError::Stopped),
             () = self.0.shared.stop.cancelled() => Err(PoolError::Stopped),
         }
     }

@@ -120,9 +120,9 @@ impl Shared {
                     }
                 }
                 Output::ForceLeaveDone { node } => inner.forced.retain(|(name, _)| *name != node),
-                Output::Answered { query, answers } => {
+                Output::Answered { query, responses } => {
                     if let Some(waiter) = inner.questions.remove(&query) {
-                        let _ = waiter.send(answers);
+                        let _ = waiter.send(responses);
                     }
                 }
                 Output::Datagram { .. } | Output::Connect { .. } | Output::StoreKeys { .. } => {
@@ -141,10 +141,10 @@ impl Shared {
         wait
     }
 
-    pub(super) fn ask(&self, question: QueryRequest) -> Result<oneshot::Receiver<QueryResponses>, CommandError> {
+    pub(super) fn send_query(&self, question: QueryRequest) -> Result<oneshot::Receiver<QueryResponses>, CommandError> {
         let (done, wait) = oneshot::channel();
         self.write(|inner, now| {
-            let query = inner.core.ask(now, question)?;
+            let query = inner.core.send_query(now, question)?;
             inner.questions.insert(query, done);
             Ok(wait)
         })

@@ -68,9 +68,9 @@ async fn serve(shared: &Shared, mut stream: TcpStream, unfinished: Arc<AtomicUsi
     let mut share = Share { total: unfinished, mine: 0 };
     let frame = read_frame(&mut stream, Some(&mut share)).await?;
     drop(share);
-    if let Some(answer) = shared.write(|inner, now| inner.core.on_frame(now, frame)) {
-        stream.write_all(&answer).await?;
-        metrics::TCP_SENT.add(answer.len() as u64);
+    if let Some(response) = shared.write(|inner, now| inner.core.on_frame(now, frame)) {
+        stream.write_all(&response).await?;
+        metrics::TCP_SENT.add(response.len() as u64);
     }
     stream.shutdown().await
 }

@@ -26,12 +26,12 @@ struct BenchServer {
     _listener: Listener,
 }
 
-async fn start(folder: &std::path::Path) -> Result<BenchServer> {
+async fn start(dir: &std::path::Path) -> Result<BenchServer> {
     let socket = TcpListener::bind("127.0.0.1:0").await?;
     let address = socket.local_addr()?;
     let (id, pool) = (Uuid::new_v4(), ConnectionPool::new());
     let directory = Directory::new(pool.clone(), None);
-    let settings = RaftSettings::new(id, id.to_string().into(), address, Some(folder.join(id.to_string())));
+    let settings = RaftSettings::new(id, id.to_string().into(), address, Some(dir.join(id.to_string())));
     let raft = RaftNode::start(settings, state::Store::new(), directory.clone(), pool.clone()).await?;
     let local = Arc::new(Server::new("dc1", raft, pool, directory));
     let listener = Listener::run(socket, id, Admission::default(), Service(local.clone()))?;
@@ -83,15 +83,15 @@ async fn main() -> Result<()> {
     let number = std::env::args().skip(1).find(|argument| !argument.starts_with("--"));
     let seconds = number.map_or(Ok(4), |text| text.parse()).context("seconds must be a number")?;
     for count in [1, 3] {
-        let folder = tempfile::tempdir()?;
+        let dir = tempfile::tempdir()?;
         let mut servers = Vec::new();
         for _ in 0..count {
-            servers.push(start(folder.path()).await?);
+            servers.push(start(dir.path()).await?);
         }
         let members: Vec<NewServer> = servers.iter().map(|server| server.itself.clone()).collect();
         servers[0].local.raft().bootstrap(&members).await?;
         servers[0].local.raft().leadership().wait_for(|state| state.is_local).await?;
-        println!("{count} server(s), log on {}:", folder.path().display());
+        println!("{count} server(s), log on {}:", dir.path().display());
         for writers in [1, 64, 256] {
             measure(&servers[0].local, writers, Duration::from_secs(seconds)).await?;
         }

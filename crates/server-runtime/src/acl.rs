@@ -19,9 +19,9 @@ enum Ready {
     Answer(Json),
 }
 
-fn encode(shown: &Json) -> Result<Response, RequestError> {
+fn encode(rendered: &Json) -> Result<Response, RequestError> {
     let wrong = |error| RequestError::new(ErrorKind::Failed, format!("failed to encode the response: {error}"));
-    Ok(Response::Json(model::to_json(shown).map_err(wrong)?.into()))
+    Ok(Response::Json(model::to_json(rendered).map_err(wrong)?.into()))
 }
 
 impl Server {
@@ -39,7 +39,7 @@ impl Server {
         };
         let (command, subject) = match prepared {
             Ok(Ready::Propose(command, subject)) => (command, subject),
-            Ok(Ready::Answer(shown)) => return Attempt::Done(encode(&shown)),
+            Ok(Ready::Answer(rendered)) => return Attempt::Done(encode(&rendered)),
             Err(error) => return Attempt::Done(Err(error)),
         };
         if let Some(command) = command {
@@ -54,8 +54,8 @@ impl Server {
         if context.reset_index != 0 {
             self.forget_reset();
         }
-        let shown = acl::write::finish(&self.raft.reader().load(), &subject);
-        Attempt::Done(shown.and_then(|shown| encode(&shown)))
+        let rendered = acl::write::finish(&self.raft.reader().load(), &subject);
+        Attempt::Done(rendered.and_then(|rendered| encode(&rendered)))
     }
 
     async fn prepare_acl_write(
@@ -95,7 +95,7 @@ impl Server {
                 acl::dry_run::effect(&view, self.guard.settings(), &command).map(Ready::Answer)
             }
             Ready::Propose(None, _) => Ok(Ready::Answer(Json::Array(Vec::new()))),
-            answer @ Ready::Answer(_) => Ok(answer),
+            response @ Ready::Answer(_) => Ok(response),
         }
     }
 
@@ -112,7 +112,7 @@ impl Server {
         let secret = secret.ok_or_else(RequestError::no_leader)?;
         let seconds = i64::try_from(context.now.0 / 1_000_000_000).unwrap_or(i64::MAX);
         match self.logins.find(&method, login, &secret, seconds).await? {
-            LoginResult::Answer(shown) => Ok(Ready::Answer(shown)),
+            LoginResult::Answer(rendered) => Ok(Ready::Answer(rendered)),
             LoginResult::Identity(identity, meta) => {
                 let view = self.raft.reader().load();
                 let (command, subject) = acl::login::token(&view, &method, &identity, &meta, context)?;

@@ -125,10 +125,13 @@ impl Server {
     ///
     /// # Errors
     /// Returns the reason why the request is rejected.
-    pub async fn introduce(&self, plea: AutoConfigRequest) -> Result<AutoConfigResponse, RequestError> {
+    pub async fn configure_client(
+        &self,
+        auto_config_request: AutoConfigRequest,
+    ) -> Result<AutoConfigResponse, RequestError> {
         let host =
             self.host().ok_or_else(|| denied("neither auto_encrypt nor auto_config is enabled on this server"))?;
-        match plea {
+        match auto_config_request {
             AutoConfigRequest::TrustInfo => {
                 let view = self.raft().reader().load();
                 let ca = view.mesh_ca().ok_or(CaError::NoRoot)?;
@@ -143,8 +146,8 @@ impl Server {
             AutoConfigRequest::Certificate { token, request } => {
                 agent_of(&request)?;
                 let action = Action::Cluster(Cluster::SignCertificate { request });
-                let answer = self.call(Request { datacenter: String::new(), token, action }).await;
-                Ok(AutoConfigResponse::Certificate(certificate(answer?)?))
+                let response = self.call(Request { datacenter: String::new(), token, action }).await;
+                Ok(AutoConfigResponse::Certificate(certificate(response?)?))
             }
             AutoConfigRequest::Configuration { datacenter, node, segment, jwt, request } => {
                 let (ours, name) = (self.datacenter(), AgentName::new(&node, &segment).map_err(denied)?);
@@ -158,8 +161,8 @@ impl Server {
                 }
                 Box::pin(self.check_jwt(host, jwt, &name)).await?;
                 let action = Action::Cluster(Cluster::SignCertificate { request });
-                let answer = self.call_trusted(request_of(action)).await;
-                let issued = certificate(answer?)?;
+                let response = self.call_trusted(request_of(action)).await;
+                let issued = certificate(response?)?;
                 let token = if host.has_acls { self.token_for(&name).await? } else { Token::default() };
                 Ok(AutoConfigResponse::Configuration(
                     issued,
@@ -193,13 +196,13 @@ impl Server {
         };
         let identity = NodeIdentity { node_name: name.node().to_owned(), datacenter: self.datacenter().to_owned() };
         let token = AclToken { description, local: true, node_identities: vec![identity], ..AclToken::default() };
-        let made = self.call_trusted(write(AclWrite::CreateToken { token, ttl: 0 })).await?;
+        let created = self.call_trusted(write(AclWrite::CreateToken { token, ttl: 0 })).await?;
         for accessor in old {
             self.call_trusted(write(AclWrite::DeleteToken { accessor })).await?;
         }
-        let Response::Json(json) = made else { return Err(failed("unexpected response to a request for a token")) };
-        let made: AclToken = serde_json::from_slice(&json).map_err(|error| failed(error.to_string()))?;
-        Ok(made.secret_id)
+        let Response::Json(json) = created else { return Err(failed("unexpected response to a request for a token")) };
+        let created: AclToken = serde_json::from_slice(&json).map_err(|error| failed(error.to_string()))?;
+        Ok(created.secret_id)
     }
 
     /// Returns the gossip addresses of the servers.
@@ -226,8 +229,10 @@ fn write(write: AclWrite) -> Request {
     request_of(Action::Write(Write::Acl(Box::new(write))))
 }
 
-fn certificate(answer: Response) -> Result<IssuedCertificate, RequestError> {
-    let Response::Json(json) = answer else { return Err(failed("unexpected response to a request for a certificate")) };
+fn certificate(response: Response) -> Result<IssuedCertificate, RequestError> {
+    let Response::Json(json) = response else {
+        return Err(failed("unexpected response to a request for a certificate"));
+    };
     serde_json::from_slice(&json).map_err(|error| failed(format!("invalid certificate: {error}")))
 }
 

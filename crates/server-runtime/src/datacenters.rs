@@ -13,7 +13,7 @@ use bytes::Bytes;
 use model::{DatacenterCoordinates, MemberStatus, NodeCoordinate, NodeName, ServerId};
 use rpc::connection::CallError;
 use rpc::directory::KnownServer;
-use rpc::frame::Lane;
+use rpc::frame::ConnectionKind;
 use rpc::limits;
 use rpc::message::{self, Method};
 use rpc::pool::{ConnectionPool, Target};
@@ -47,12 +47,12 @@ pub struct Datacenters {
     node: NodeName,
     tls: Arc<AgentTls>,
     hold: Duration,
-    areas: Mutex<BTreeMap<String, Arc<RemoteDatacenter>>>,
+    remotes: Mutex<BTreeMap<String, Arc<RemoteDatacenter>>>,
     wan: OnceLock<Pool>,
 }
 
-fn target(server: &KnownServer, lane: Lane) -> Target {
-    Target { address: server.address, server: Uuid::parse_str(&server.id).ok(), lane }
+fn target(server: &KnownServer, connection_kind: ConnectionKind) -> Target {
+    Target { address: server.address, server: Uuid::parse_str(&server.id).ok(), connection_kind }
 }
 
 impl RemoteDatacenter {
@@ -61,7 +61,7 @@ impl RemoteDatacenter {
     }
 
     fn update(&self, servers: Vec<KnownServer>) {
-        self.pool.set_tls_takers(servers.iter().filter(|it| it.takes_tls).map(|it| it.address).collect());
+        self.pool.set_tls_servers(servers.iter().filter(|it| it.takes_tls).map(|it| it.address).collect());
         let left: Vec<SocketAddr> = self.with_state(|state| {
             let addresses: HashSet<SocketAddr> = servers.iter().map(|it| it.address).collect();
             let before = std::mem::take(&mut state.servers);
@@ -93,18 +93,21 @@ impl RemoteDatacenter {
     }
 
     /// Returns whether a server of this datacenter responded within this time.
-    fn was_heard_within(&self, time: Duration) -> bool {
-        self.with_state(|state| state.servers.iter().any(|it| it.reach.heard.is_some_and(|at| at.elapsed() < time)))
+    fn responded_within(&self, time: Duration) -> bool {
+        self.with_state(|state| {
+            state.servers.iter().any(|it| it.reach.last_contact.is_some_and(|at| at.elapsed() < time))
+        })
     }
 
     /// Checks the health of a server. The connections to an unreachable server are closed, so that pending requests
     /// fail immediately.
     async fn probe(&self, server: KnownServer) {
-        let answer = self.pool.probe(target(&server, Lane::Probes), Method::Ping as u8, limits::PROBE_TIMEOUT).await;
+        let response =
+            self.pool.probe(target(&server, ConnectionKind::Probes), Method::Ping as u8, limits::PROBE_TIMEOUT).await;
         let is_out = self.with_state(|state| {
             let reached = state.servers.iter_mut().find(|it| it.server.id == server.id)?;
             let was_out = reached.reach.outage().is_some();
-            match answer {
+            match response {
                 Ok(round_trip) => reached.reach.answered(round_trip, Instant::now()),
                 Err(error) => reached.reach.failed(error.to_string()),
             }
@@ -127,7 +130,7 @@ impl RemoteDatacenter {
         });
         futures::future::join_all(servers.into_iter().map(|server| self.probe(server))).await;
         if let Some(server) = self.choose(&[]) {
-            self.pool.keep_open(target(&server, Lane::Requests), limits::PROBE_TIMEOUT).await;
+            self.pool.keep_open(target(&server, ConnectionKind::Requests), limits::PROBE_TIMEOUT).await;
         }
     }
 
@@ -153,12 +156,12 @@ impl Datacenters {
     /// unreachable, requests are retried for up to `hold`.
     #[must_use]
     pub fn new(datacenter: impl Into<String>, node: NodeName, tls: Arc<AgentTls>, hold: Duration) -> Self {
-        let (areas, wan) = (Mutex::default(), OnceLock::new());
-        Self { datacenter: datacenter.into(), node, tls, hold, areas, wan }
+        let (remotes, wan) = (Mutex::default(), OnceLock::new());
+        Self { datacenter: datacenter.into(), node, tls, hold, remotes, wan }
     }
 
-    fn with_areas<R>(&self, act: impl FnOnce(&mut BTreeMap<String, Arc<RemoteDatacenter>>) -> R) -> R {
-        act(&mut self.areas.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with_remotes<R>(&self, act: impl FnOnce(&mut BTreeMap<String, Arc<RemoteDatacenter>>) -> R) -> R {
+        act(&mut self.remotes.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Keeps the datacenters and their servers up to date with the WAN pool. Never returns.
@@ -184,8 +187,8 @@ impl Datacenters {
     /// Checks the servers of all datacenters regularly. Never returns.
     async fn probe(&self) {
         loop {
-            let areas: Vec<Arc<RemoteDatacenter>> = self.with_areas(|areas| areas.values().cloned().collect());
-            futures::future::join_all(areas.iter().map(|area| area.check_servers())).await;
+            let remotes: Vec<Arc<RemoteDatacenter>> = self.with_remotes(|remotes| remotes.values().cloned().collect());
+            futures::future::join_all(remotes.iter().map(|remote| remote.check_servers())).await;
             sleep(limits::PROBE_INTERVAL).await;
         }
     }
@@ -196,32 +199,33 @@ impl Datacenters {
         let names: HashSet<&str> = present.filter_map(|it| it.tags.get("dc")).collect();
         let mut found = BTreeMap::new();
         for name in names.into_iter().filter(|name| !name.is_empty() && *name != self.datacenter) {
-            let area = self.with_areas(|areas| areas.get(name).cloned());
-            let area = area.unwrap_or_else(|| {
+            let remote = self.with_remotes(|remotes| remotes.get(name).cloned());
+            let remote = remote.unwrap_or_else(|| {
                 let pool = ConnectionPool::to_datacenter(self.tls.clone(), name);
                 Arc::new(RemoteDatacenter { datacenter: name.to_owned(), pool, state: Mutex::default() })
             });
             let previous: Vec<KnownServer> =
-                area.with_state(|state| state.servers.iter().map(|it| it.server.clone()).collect());
-            area.update(member_tags::known_servers(members, name, &previous, Instant::now()));
-            found.insert(name.to_owned(), area);
+                remote.with_state(|state| state.servers.iter().map(|it| it.server.clone()).collect());
+            remote.update(member_tags::known_servers(members, name, &previous, Instant::now()));
+            found.insert(name.to_owned(), remote);
         }
-        self.with_areas(|areas| *areas = found);
+        self.with_remotes(|remotes| *remotes = found);
     }
 
     /// Returns the names of all datacenters: the local one first, then the others by distance.
     #[must_use]
     pub fn names(&self) -> Vec<String> {
-        let others = self.with_areas(|areas| areas.values().cloned().collect::<Vec<_>>());
-        let mut others: Vec<_> = others.iter().map(|area| (self.distance(area), area.datacenter.clone())).collect();
+        let others = self.with_remotes(|remotes| remotes.values().cloned().collect::<Vec<_>>());
+        let mut others: Vec<_> =
+            others.iter().map(|remote| (self.distance(remote), remote.datacenter.clone())).collect();
         others.sort_by(|one, other| one.0.total_cmp(&other.0).then_with(|| one.1.cmp(&other.1)));
         std::iter::once(self.datacenter.clone()).chain(others.into_iter().map(|(_, name)| name)).collect()
     }
 
     /// Returns the median round-trip time to the servers of a datacenter, in seconds. It is measured or, if there is no
     /// measurement, estimated from the network coordinates of the WAN pool. Infinite if unknown.
-    fn distance(&self, area: &RemoteDatacenter) -> f64 {
-        let servers = area.with_state(|state| state.servers.clone());
+    fn distance(&self, remote: &RemoteDatacenter) -> f64 {
+        let servers = remote.with_state(|state| state.servers.clone());
         let guessed = |server: &KnownServer| {
             let wan = self.wan.get()?;
             Some(wan.coordinate().distance(&wan.coordinate_of(&server.name)?))
@@ -243,7 +247,7 @@ impl Datacenters {
             let known = if member.name == own { Some(wan.coordinate()) } else { wan.coordinate_of(&member.name) };
             let datacenter = member.tags.get("dc")?;
             let node = member.name.strip_suffix(datacenter)?.strip_suffix('.')?;
-            Some((node.to_owned(), coordinates::shown(&known?)))
+            Some((node.to_owned(), coordinates::to_model(&known?)))
         };
         let of_datacenter = |datacenter: String| {
             let servers = members.iter().filter(|it| it.tags.get("dc") == Some(&*datacenter));
@@ -255,9 +259,9 @@ impl Datacenters {
         Some(all.filter(|datacenter| !datacenter.coordinates.is_empty()).collect())
     }
 
-    fn area(&self, datacenter: &str) -> Result<Arc<RemoteDatacenter>, RequestError> {
-        let area = self.with_areas(|areas| areas.get(datacenter).cloned());
-        area.ok_or_else(RequestError::no_path)
+    fn remote(&self, datacenter: &str) -> Result<Arc<RemoteDatacenter>, RequestError> {
+        let remote = self.with_remotes(|remotes| remotes.get(datacenter).cloned());
+        remote.ok_or_else(RequestError::no_path)
     }
 
     /// Sends a request to its datacenter, which must not be the local one. The method depends on the reason for
@@ -268,27 +272,28 @@ impl Datacenters {
     /// unknown or, with the reasons, if none of its servers is reachable.
     pub(super) async fn call(&self, request: &Request, method: Method) -> Result<Response, RequestError> {
         telemetry::count("rpc.cross-dc", &[("datacenter", request.datacenter.as_str())]);
-        let area = self.area(&request.datacenter)?;
+        let remote = self.remote(&request.datacenter)?;
         let (payload, limit) = (message::encode_request(request), message::time_limit(request));
         let may_repeat = message::is_read(request);
         let give_up = Instant::now() + self.hold;
         let (mut tried, mut reasons) = (Vec::new(), BTreeMap::new());
         loop {
-            let Some(server) = area.choose(&tried) else {
-                if Instant::now() >= give_up || !area.was_heard_within(self.hold) {
-                    return Err(self.no_answer(&area, &reasons));
+            let Some(server) = remote.choose(&tried) else {
+                if Instant::now() >= give_up || !remote.responded_within(self.hold) {
+                    return Err(self.no_answer(&remote, &reasons));
                 }
                 tried.clear();
                 sleep(limits::ACROSS_RETRY).await;
                 continue;
             };
-            let called = area.pool.call(target(&server, Lane::Requests), method as u8, payload.clone(), limit);
+            let called =
+                remote.pool.call(target(&server, ConnectionKind::Requests), method as u8, payload.clone(), limit);
             let error = match called.await {
-                Ok(answer) => match message::decode_answer(&answer) {
+                Ok(response) => match message::decode_response(&response) {
                     Err(error) if may_repeat && error.kind == ErrorKind::Unknown && Instant::now() < give_up => {
                         CallError::Lost(error.message)
                     }
-                    answer => return answer.map_err(|error| name_the_datacenter(error, &area.datacenter)),
+                    response => return response.map_err(|error| name_the_datacenter(error, &remote.datacenter)),
                 },
                 Err(error) => error,
             };
@@ -298,7 +303,7 @@ impl Datacenters {
             );
             if !error.is_not_done() && !may_repeat {
                 let mut error = to_request_error(&error);
-                error.message.push_str(&format!(" (server {} of datacenter {})", server.name, area.datacenter));
+                error.message.push_str(&format!(" (server {} of datacenter {})", server.name, remote.datacenter));
                 return Err(error);
             }
             reasons.insert(server.id.clone(), error.to_string());
@@ -314,19 +319,19 @@ impl Datacenters {
         payload: Bytes,
         limit: Duration,
     ) -> Result<Bytes, RequestError> {
-        let area = self.area(datacenter)?;
+        let remote = self.remote(datacenter)?;
         let unknown = || {
             let text = format!("server {server} is no longer in datacenter {datacenter}; start again");
             RequestError::new(ErrorKind::Failed, text)
         };
-        let server = area.server(server).ok_or_else(unknown)?;
-        let answer = area.pool.call(target(&server, Lane::Requests), method as u8, payload, limit).await;
-        answer.map_err(|error| to_request_error(&error))
+        let server = remote.server(server).ok_or_else(unknown)?;
+        let response = remote.pool.call(target(&server, ConnectionKind::Requests), method as u8, payload, limit).await;
+        response.map_err(|error| to_request_error(&error))
     }
 
-    fn no_answer(&self, area: &RemoteDatacenter, reasons: &BTreeMap<ServerId, String>) -> RequestError {
-        let (node, own, other) = (&self.node, &self.datacenter, &area.datacenter);
-        let reasons = area.reasons(reasons);
+    fn no_answer(&self, remote: &RemoteDatacenter, reasons: &BTreeMap<ServerId, String>) -> RequestError {
+        let (node, own, other) = (&self.node, &self.datacenter, &remote.datacenter);
+        let reasons = remote.reasons(reasons);
         let text =
             format!("No path to datacenter {other}: server {node} of {own} reaches none of its servers: {reasons}");
         RequestError::new(ErrorKind::Failed, text)

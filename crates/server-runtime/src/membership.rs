@@ -10,7 +10,7 @@ use model::{MemberStatus, ServerId};
 use raft::membership::{BootstrapAction, Member, Rules, Step, bootstrap_action, next_step};
 use raft::node::{NewServer, ProposeError, RaftNode};
 use rpc::directory::{Directory, KnownServer};
-use rpc::frame::Lane;
+use rpc::frame::ConnectionKind;
 use rpc::message::{self, Method};
 use rpc::pool::{ConnectionPool, Target};
 use serde::{Deserialize, Serialize};
@@ -51,7 +51,7 @@ pub struct Offer {
 
 /// Response to an [`Offer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OfferAnswer {
+pub struct OfferResponse {
     /// The server already belongs to a cluster and must not join a new one.
     pub is_initialized: bool,
     /// The server accepts the offer, and rejects other ones for [`OFFER_BINDS`].
@@ -139,13 +139,13 @@ impl MembershipManager {
         let servers: Option<Vec<NewServer>> = ids.iter().map(|id| self.new_server(id, &known)).collect();
         let Some(servers) = servers else { return false };
         let offer = Offer { coordinator: own, servers: servers.iter().map(|server| server.id).collect() };
-        let asked = servers.iter().map(|server| self.ask(&offer, server.id, server.address));
-        let Ok(answers) = timeout(OFFER_TIMEOUT, futures::future::join_all(asked)).await else { return false };
-        if let Some(server) = servers.iter().zip(&answers).find(|(_, it)| it.is_some_and(|it| it.is_initialized)) {
+        let asked = servers.iter().map(|server| self.send_offer(&offer, server.id, server.address));
+        let Ok(responses) = timeout(OFFER_TIMEOUT, futures::future::join_all(asked)).await else { return false };
+        if let Some(server) = servers.iter().zip(&responses).find(|(_, it)| it.is_some_and(|it| it.is_initialized)) {
             tracing::info!(target: "agent::server", server = %server.0.name, "Existing Raft peers reported, not bootstrapping");
             return false;
         }
-        if !answers.iter().all(|answer| answer.is_some_and(|answer| answer.accepts)) {
+        if !responses.iter().all(|response| response.is_some_and(|response| response.accepts)) {
             return false;
         }
         match self.raft.bootstrap(&servers).await {
@@ -161,13 +161,13 @@ impl MembershipManager {
         }
     }
 
-    async fn ask(&self, offer: &Offer, id: Uuid, address: SocketAddr) -> Option<OfferAnswer> {
+    async fn send_offer(&self, offer: &Offer, id: Uuid, address: SocketAddr) -> Option<OfferResponse> {
         if id == offer.coordinator {
-            return self.local.answer_offer(offer).await.ok();
+            return self.local.handle_offer(offer).await.ok();
         }
-        let target = Target { address, server: Some(id), lane: Lane::Requests };
-        let answer = self.pool.call(target, Method::Offer as u8, message::encode(offer), OFFER_TIMEOUT).await.ok()?;
-        message::decode::<Result<OfferAnswer, RequestError>>(&answer).ok()?.ok()
+        let target = Target { address, server: Some(id), connection_kind: ConnectionKind::Requests };
+        let response = self.pool.call(target, Method::Offer as u8, message::encode(offer), OFFER_TIMEOUT).await.ok()?;
+        message::decode::<Result<OfferResponse, RequestError>>(&response).ok()?.ok()
     }
 
     fn new_server(&self, id: &ServerId, known: &[KnownServer]) -> Option<NewServer> {
@@ -291,7 +291,7 @@ impl Server {
         let action = Action::Cluster(Cluster::RemovePeer { id, address: String::new() });
         let request = Request { datacenter: String::new(), token: model::Token::default(), action };
         match timeout(LEAVE_TIMEOUT, self.call_trusted(request)).await {
-            Ok(answer) => answer.map(drop),
+            Ok(response) => response.map(drop),
             Err(_) => Err(RequestError::no_leader()),
         }
     }

@@ -20,7 +20,7 @@ static SESSIONS: Timer = Timer::new("session.apply");
 static PREPARED: Timer = Timer::new("prepared-query.apply");
 static INTENTIONS: Timer = Timer::new("intention.apply");
 static EXECUTED: Timer = Timer::new("prepared-query.execute");
-static LOOKED: Timer = Timer::new("txn.read");
+static TXN_READ: Timer = Timer::new("txn.read");
 
 /// Session renewals.
 pub(super) static RENEWED: Timer = Timer::new("session.renew");
@@ -81,7 +81,7 @@ pub(super) enum ReadKind {
     /// Execution of a prepared query.
     Execution,
     /// Read-only transaction.
-    Look,
+    TxnRead,
     /// Anything else.
     Other,
 }
@@ -91,7 +91,7 @@ impl ReadKind {
     pub(super) fn of(query: &Query) -> Self {
         match query {
             Query::ExecuteQuery(_) => Self::Execution,
-            Query::Txn { .. } => Self::Look,
+            Query::Txn { .. } => Self::TxnRead,
             query => match service_of(query) {
                 Some((family, service, _)) => Self::Service(family, service.to_owned()),
                 None => Self::Other,
@@ -103,7 +103,7 @@ impl ReadKind {
     pub(super) fn answered(&self, body: &Body, started: Instant) {
         match self {
             Self::Execution => EXECUTED.since(started),
-            Self::Look => LOOKED.since(started),
+            Self::TxnRead => TXN_READ.since(started),
             Self::Service(family, service) if is_empty(body) => {
                 telemetry::count(&format!("{family}.service.not-found"), &[("service", service)]);
             }

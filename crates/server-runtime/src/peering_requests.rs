@@ -25,9 +25,9 @@ const CHANGING: &str = "the peering was changed concurrently; try again";
 
 /// Last contact to each cluster that dials this one, by peering ID.
 #[derive(Debug, Default)]
-pub struct PeersHeard(Mutex<HashMap<String, Instant>>);
+pub struct PeerContacts(Mutex<HashMap<String, Instant>>);
 
-impl PeersHeard {
+impl PeerContacts {
     fn note(&self, id: &str) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(id.to_owned(), Instant::now());
     }
@@ -35,8 +35,8 @@ impl PeersHeard {
     /// Returns the time of the last message, or `since` if it is later or there was no message.
     #[must_use]
     pub fn last(&self, id: &str, since: Instant) -> Instant {
-        let heard = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(id).copied();
-        heard.map_or(since, |heard| heard.max(since))
+        let last_contact = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(id).copied();
+        last_contact.map_or(since, |last_contact| last_contact.max(since))
     }
 }
 
@@ -65,7 +65,7 @@ impl Server {
                 Ok(Response::Done)
             }
             PeeringRequest::Peer(call) => {
-                let reply = self.answer_peer(call).await?;
+                let reply = self.handle_peer(call).await?;
                 Ok(Response::Peer(Box::new(reply)))
             }
         }
@@ -77,11 +77,11 @@ impl Server {
         prepare: impl Fn(&View) -> Result<(Command, T), RequestError>,
     ) -> Result<T, ProposeError> {
         for _ in 0..TRIES {
-            let (command, made) = prepare(&self.raft.reader().view()).map_err(ProposeError::Failed)?;
+            let (command, created) = prepare(&self.raft.reader().view()).map_err(ProposeError::Failed)?;
             match self.raft.propose(command.encode().into()).await? {
                 Outcome::Bool(false) => {}
                 Outcome::Error(text) => return Err(failed(text)),
-                _ => return Ok(made),
+                _ => return Ok(created),
             }
         }
         Err(failed(CHANGING))
@@ -111,8 +111,8 @@ impl Server {
 
     /// Returns the last contacts to clusters that dial this one.
     #[must_use]
-    pub fn peers_heard(&self) -> &PeersHeard {
-        &self.peers_heard
+    pub fn peer_contacts(&self) -> &PeerContacts {
+        &self.peer_contacts
     }
 
     /// Authenticates a message. Returns its peering as stored before, or an error response.
@@ -141,12 +141,12 @@ impl Server {
         Err(failed(CHANGING))
     }
 
-    async fn answer_peer(&self, call: &PeerCall) -> Result<PeerReply, ProposeError> {
+    async fn handle_peer(&self, call: &PeerCall) -> Result<PeerReply, ProposeError> {
         let known = match self.admit_peer(call).await? {
             Ok(known) => known,
             Err(reply) => return Ok(reply),
         };
-        self.peers_heard.note(&known.id);
+        self.peer_contacts.note(&known.id);
         match &call.message {
             PeerMessage::Versions => {
                 Ok(PeerReply::Versions(peering::imported_versions(&self.raft.reader().load(), &known)))

@@ -26,15 +26,15 @@ impl Server {
         let Some(plan) = endpoint::fail_over(&self.raft.reader().load(), executed, &nearest) else { return found };
         let token = plan.token.as_ref().unwrap_or(token);
         let mut best = found;
-        for (asked, place) in plan.places.into_iter().enumerate() {
+        for (asked, destination) in plan.destinations.into_iter().enumerate() {
             best.failovers = asked as u64 + 1;
-            match self.serve_at(&place, plan.wanted.clone(), token, consistency).await {
+            match self.serve_at(&destination, plan.wanted.clone(), token, consistency).await {
                 Ok(there) => {
                     let QueryExecution { dns, failovers, .. } = best;
                     best = QueryExecution { dns, failovers, ..there };
                 }
                 Err(error) => {
-                    tracing::warn!(target: "agent::server", ?place, error, "failover of a prepared query failed");
+                    tracing::warn!(target: "agent::server", ?destination, error, "failover of a prepared query failed");
                 }
             }
             if !best.nodes.is_empty() {
@@ -47,13 +47,13 @@ impl Server {
     /// Executes a query at one of its failover targets.
     async fn serve_at(
         &self,
-        place: &FailoverDestination,
+        destination: &FailoverDestination,
         mut wanted: ServeQuery,
         token: &Token,
         consistency: Consistency,
     ) -> Result<QueryExecution, String> {
         let options = ReadOptions { consistency, form: Form::Rows, ..ReadOptions::default() };
-        let response = match place {
+        let response = match destination {
             FailoverDestination::Datacenter(datacenter) => {
                 let action = Action::Read(options, Query::ServeQuery(Box::new(wanted)));
                 let request = Request { datacenter: datacenter.clone(), token: token.clone(), action };

@@ -19,7 +19,7 @@ impl Server {
     ///
     /// # Errors
     /// See [`Server::call`].
-    pub fn answer_at_once(&self, request: &Request) -> Option<Result<Response, RequestError>> {
+    pub fn respond_immediately(&self, request: &Request) -> Option<Result<Response, RequestError>> {
         let Action::Read(options, query) = &request.action else { return None };
         let is_elsewhere = !self.is_for_us(request) || self.replicator.primary.is_some();
         if is_elsewhere || options.min_index > 0 || matches!(query, Query::ExecuteQuery(_)) {
@@ -131,7 +131,7 @@ impl Server {
     }
 
     fn response(&self, asked: ReadContext, reading: Reading, done: Consistency) -> Response {
-        asked.kind.answered(&reading.body, asked.began);
+        asked.kind.answered(&reading.body, asked.started);
         let meta = ReadMeta {
             index: reading.index,
             known_leader: self.raft.leadership().borrow().leader.is_some(),
@@ -149,12 +149,12 @@ impl Server {
 struct ReadContext {
     kind: metrics::ReadKind,
     session: Option<SessionId>,
-    began: Instant,
+    started: Instant,
 }
 
 impl ReadContext {
     fn new(query: &Query) -> Self {
         let session = if let Query::Session { id } = query { Some(id.clone()) } else { None };
-        Self { kind: metrics::ReadKind::of(query), session, began: Instant::now() }
+        Self { kind: metrics::ReadKind::of(query), session, started: Instant::now() }
     }
 }

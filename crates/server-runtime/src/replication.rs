@@ -11,7 +11,7 @@ use config::{Config, DownPolicy};
 use model::{ANONYMOUS_SECRET, CopyState, Key, Replication, Token};
 use rpc::limits;
 use rpc::message::Method;
-use server::acl::{AclAnswer, AclQuery};
+use server::acl::{AclQuery, AclResponse};
 use server::replication::{self, Primary, ReplicatedKind};
 use server::request::{Action, Answer, Body, ErrorKind, Form, Query, ReadOptions, Request, RequestError, Response};
 use tokio::time::timeout;
@@ -31,7 +31,7 @@ pub struct Replicator {
     denies_when_down: bool,
     states: Mutex<BTreeMap<String, CopyState>>,
     /// Start of the leadership, in nanoseconds since the Unix epoch.
-    began: AtomicU64,
+    started: AtomicU64,
 }
 
 /// Guard that exists while this server is the leader and replicates data.
@@ -67,7 +67,7 @@ impl Replicator {
             token_ttl: config.acl.token_ttl,
             denies_when_down: config.acl.down_policy == DownPolicy::Deny,
             states: Mutex::default(),
-            began: AtomicU64::default(),
+            started: AtomicU64::default(),
         }
     }
 
@@ -86,7 +86,7 @@ impl Replicator {
     /// Resets the status at the start of a leadership, and again when the returned guard is dropped.
     #[must_use = "the leadership ends with it"]
     pub fn begin(&self) -> Leading<'_> {
-        self.began.store(now().0, Ordering::Relaxed);
+        self.started.store(now().0, Ordering::Relaxed);
         for copy in &self.all {
             self.change(copy, |_| {});
         }
@@ -108,9 +108,9 @@ impl Replicator {
     #[must_use]
     pub fn states(&self) -> Vec<CopyState> {
         let states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
-        let (time, began) = (now().0, self.began.load(Ordering::Relaxed));
+        let (time, started) = (now().0, self.started.load(Ordering::Relaxed));
         let lag = |state: &CopyState| {
-            let since = Duration::from_nanos(time.saturating_sub(state.last_success.0.max(began)));
+            let since = Duration::from_nanos(time.saturating_sub(state.last_success.0.max(started)));
             let is_whole = state.last_success > state.last_error && since < limits::COPY_WAIT * 2;
             if is_whole { 0 } else { u64::try_from(since.as_millis()).unwrap_or(u64::MAX) }
         };
@@ -158,12 +158,12 @@ impl Server {
             return;
         }
         let action =
-            Action::Read(ReadOptions { form: Form::Rows, ..ReadOptions::default() }, Query::Acl(AclQuery::Visitor));
+            Action::Read(ReadOptions { form: Form::Rows, ..ReadOptions::default() }, Query::Acl(AclQuery::StoredToken));
         let request = Request { datacenter: primary.datacenter.clone(), token: token.clone(), action };
         let asked = timeout(limits::VISITOR_WAIT, self.datacenters().call(&request, Method::ToPrimary)).await;
         let until = now().plus(self.replicator().token_ttl);
         match asked {
-            Ok(Ok(Response::Read(_, Body::Rows(Answer::Acl(AclAnswer::Visitor(found)))))) => {
+            Ok(Ok(Response::Read(_, Body::Rows(Answer::Acl(AclResponse::StoredToken(found)))))) => {
                 self.guard.insert_remote_token(&secret, found, until);
             }
             Ok(Err(error)) if error.kind == ErrorKind::Denied => self.guard.insert_remote_token(&secret, None, until),

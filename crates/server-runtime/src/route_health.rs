@@ -27,7 +27,7 @@ pub struct RouteHealth {
     /// Average round-trip time; `None` before the first response.
     pub round_trip: Option<Duration>,
     /// Time of the last response.
-    pub heard: Option<Instant>,
+    pub last_contact: Option<Instant>,
     /// Errors of the last consecutive failed checks.
     failures: u32,
     reason: String,
@@ -39,7 +39,7 @@ impl RouteHealth {
         let average = self
             .round_trip
             .map_or(round_trip, |average| average.mul_f64(1.0 - NEWEST_WEIGHT) + round_trip.mul_f64(NEWEST_WEIGHT));
-        *self = Self { round_trip: Some(average), heard: Some(now), ..Self::default() };
+        *self = Self { round_trip: Some(average), last_contact: Some(now), ..Self::default() };
     }
 
     /// Records a failed check.
@@ -74,10 +74,10 @@ pub fn choose<'a>(
     tried: &[ServerId],
     random: &mut impl Rng,
 ) -> Option<&'a KnownServer> {
-    let may_be_asked = |it: &&RemoteServer| {
+    let is_usable = |it: &&RemoteServer| {
         it.server.status != MemberStatus::Left && it.reach.outage().is_none() && !tried.contains(&it.server.id)
     };
-    let mut candidates: Vec<&RemoteServer> = servers.iter().filter(may_be_asked).collect();
+    let mut candidates: Vec<&RemoteServer> = servers.iter().filter(is_usable).collect();
     if candidates.iter().any(|it| it.server.status == MemberStatus::Alive) {
         candidates.retain(|it| it.server.status == MemberStatus::Alive);
     }

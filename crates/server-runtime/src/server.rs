@@ -10,11 +10,11 @@ use backend::tokens::now;
 use backend::transfer::{Piece, Pull, Push, Transfers};
 use backend::{Pending, RequestHandler};
 use bytes::Bytes;
-use model::{ServerId, SessionId, Token, TxnAnswer};
+use model::{ServerId, SessionId, Token, TxnResponse};
 use raft::node::{LeaderState, ProposeError, RaftNode, pause};
 use rpc::connection::CallError;
 use rpc::directory::Directory;
-use rpc::frame::Lane;
+use rpc::frame::ConnectionKind;
 use rpc::limits;
 use rpc::message::{self, Method};
 use rpc::pool::{ConnectionPool, Target};
@@ -23,7 +23,7 @@ use rpc::tls::AgentTls;
 use rpc::transfer::{PIECE_TIMEOUT, call_server, push_timeout};
 use serf::Pool;
 use server::Shared;
-use server::acl::{self, Caller, Guard, Settings, check, rows, table};
+use server::acl::{self, AclSettings, Caller, Guard, check, rows, table};
 use server::endpoint::{self, Prepared};
 use server::leader::coordinates::CoordinateBatch;
 use server::request::{Action, Cluster, Consistency, ErrorKind, Request, RequestError, Response, Write};
@@ -39,8 +39,8 @@ use super::metrics;
 use super::replication::Replicator;
 use crate::auto_config::AutoConfigServer;
 use crate::login::Logins;
-use crate::membership::{AcceptedOffer, Offer, OfferAnswer};
-use crate::peering_requests::PeersHeard;
+use crate::membership::{AcceptedOffer, Offer, OfferResponse};
+use crate::peering_requests::PeerContacts;
 use crate::sessions::SessionClocks;
 
 /// Server. HTTP, DNS and the RPC listener share it.
@@ -66,12 +66,12 @@ pub struct Server {
     pub(super) rates: Arc<Rates>,
     pub(super) authority: ConnectCa,
     host: Option<AutoConfigServer>,
-    pub(super) peers_heard: PeersHeard,
+    pub(super) peer_contacts: PeerContacts,
 }
 
 impl RequestHandler for Server {
-    fn answer_at_once(&self, request: &Request) -> Option<Result<Response, RequestError>> {
-        self.answer_at_once(request)
+    fn respond_immediately(&self, request: &Request) -> Option<Result<Response, RequestError>> {
+        self.respond_immediately(request)
     }
 
     fn call(&self, request: Request) -> Pending<'_, Response> {
@@ -126,7 +126,7 @@ impl Server {
     pub fn new(datacenter: impl Into<String>, raft: RaftNode, pool: ConnectionPool, directory: Directory) -> Self {
         let (offer, transfers, coordinates) = (Mutex::default(), Transfers::default(), Mutex::default());
         let (datacenter, sessions) = (datacenter.into(), SessionClocks::default());
-        let (guard, bootstrap_reset) = (Guard::new(Settings::off()), None);
+        let (guard, bootstrap_reset) = (Guard::new(AclSettings::off()), None);
         let (shared, authority) = (Shared::new(datacenter.clone()), ConnectCa::default());
         let datacenters =
             Datacenters::new(datacenter.clone(), Default::default(), AgentTls::off(), limits::HOLD_TIMEOUT);
@@ -150,7 +150,7 @@ impl Server {
             rates: Arc::default(),
             authority,
             host: None,
-            peers_heard: PeersHeard::default(),
+            peer_contacts: PeerContacts::default(),
         }
     }
 
@@ -270,7 +270,7 @@ impl Server {
                     pause(tries).await;
                     tries += 1;
                 }
-                answer => return answer,
+                response => return response,
             }
         }
     }
@@ -312,11 +312,11 @@ impl Server {
     ///
     /// # Errors
     /// Returns an error if Raft has stopped.
-    pub async fn answer_offer(&self, offer: &Offer) -> Result<OfferAnswer, RequestError> {
+    pub async fn handle_offer(&self, offer: &Offer) -> Result<OfferResponse, RequestError> {
         let is_initialized = self.raft.is_initialized().await?;
         let mut accepted = self.offer.lock().unwrap_or_else(PoisonError::into_inner);
         let accepts = !is_initialized && accepted.accept(offer, Instant::now());
-        Ok(OfferAnswer { is_initialized, accepts })
+        Ok(OfferResponse { is_initialized, accepts })
     }
 
     /// Returns the Raft node.
@@ -347,7 +347,7 @@ impl Server {
             }
             Box::pin(self.resolve_in_primary(&request.token)).await;
         }
-        if let Some(response) = self.answer_as_any_server(&request).await {
+        if let Some(response) = self.handle_on_any_server(&request).await {
             return response;
         }
         let give_up = Instant::now() + self.hold;
@@ -420,7 +420,7 @@ impl Server {
     }
 
     /// Returns the response if any server can provide it.
-    async fn answer_as_any_server(&self, request: &Request) -> Option<Result<Response, RequestError>> {
+    async fn handle_on_any_server(&self, request: &Request) -> Option<Result<Response, RequestError>> {
         match &request.action {
             Action::Read(options, query) if options.consistency == Consistency::Stale => {
                 if self.is_behind(options) {
@@ -518,7 +518,7 @@ impl Server {
             table::check_write(view, &caller, write)?;
             let refused = match write {
                 Write::Txn(operations) => check::txn(view, &caller, operations),
-                _ => TxnAnswer::default(),
+                _ => TxnResponse::default(),
             };
             if !refused.errors.is_empty() {
                 return Ok((caller, Prepared::Answer(Response::Txn(refused))));
@@ -528,7 +528,7 @@ impl Server {
         let prepared = prepare(&self.raft.reader().load());
         let (caller, command) = match prepared {
             Ok((caller, Prepared::Propose(command))) => (caller, command),
-            Ok((_, Prepared::Answer(response))) => return self.answer_as_leader(response).await,
+            Ok((_, Prepared::Answer(response))) => return self.handle_on_leader(response).await,
             Err(error) => return Attempt::Done(Err(error)),
         };
         if let Write::Coordinate(coordinate) = write {
@@ -542,8 +542,8 @@ impl Server {
         match proposed {
             Ok(outcome) => {
                 let mut finished = endpoint::finish_write(outcome);
-                if let Ok(Response::Txn(answer)) = &mut finished {
-                    rows::retain_visible_results(&caller, answer);
+                if let Ok(Response::Txn(reply)) = &mut finished {
+                    rows::retain_visible_results(&caller, reply);
                 }
                 if let (Ok(_), Write::SessionCreate(session), Some(term)) = (&finished, write, self.leading_term()) {
                     self.sessions.renew(term, session);
@@ -555,7 +555,7 @@ impl Server {
     }
 
     /// Returns a response without a proposal. It is only valid if this server is still the leader.
-    async fn answer_as_leader(&self, response: Response) -> Attempt {
+    async fn handle_on_leader(&self, response: Response) -> Attempt {
         match self.raft.ready_to_read(Consistency::Default).await {
             Ok(()) => Attempt::Done(Ok(response)),
             Err(not_done) => not_done.into(),
@@ -648,13 +648,14 @@ impl Server {
 
     async fn try_at_leader(&self, leader: &ServerId, request: &Request) -> Attempt {
         let Some(address) = self.directory.address(leader) else { return Attempt::Retry };
-        let target = Target { address, server: Uuid::parse_str(leader).ok(), lane: Lane::Requests };
+        let target =
+            Target { address, server: Uuid::parse_str(leader).ok(), connection_kind: ConnectionKind::Requests };
         let (limit, may_repeat) = (message::time_limit(request), message::is_read(request));
         let span = Span::part("rpc", Kind::Client);
         let payload = span.run(async { message::encode_request(request) }).await;
-        let answer = self.pool.call(target, Method::Forwarded as u8, payload, limit).await;
-        match span.end_with(answer) {
-            Ok(answer) => match message::decode_answer(&answer) {
+        let reply = self.pool.call(target, Method::Forwarded as u8, payload, limit).await;
+        match span.end_with(reply) {
+            Ok(reply) => match message::decode_response(&reply) {
                 Err(error) if error.kind == ErrorKind::NoLeader => Attempt::Retry,
                 response => Attempt::Done(response),
             },
@@ -697,55 +698,57 @@ impl rpc::listener::Handler for Service {
         Method::from_byte(method).is_some_and(Method::is_for_servers)
     }
 
-    fn handle(&self, lane: Lane, method: u8, payload: Bytes) -> rpc::listener::Answer {
+    fn handle(&self, connection_kind: ConnectionKind, method: u8, payload: Bytes) -> rpc::listener::Answer {
         let server = self.0.clone();
         let method = Method::from_byte(method);
         Box::pin(async move {
-            match (lane, method) {
-                (Lane::Requests, Some(Method::Request)) => match message::decode_request(&payload) {
+            match (connection_kind, method) {
+                (ConnectionKind::Requests, Some(Method::Request)) => match message::decode_request(&payload) {
                     Ok((request, trace)) => {
                         let span = Span::of_call(trace, "rpc");
-                        let answer = span.run(server.call(request)).await;
-                        message::encode(&span.end_with(answer))
+                        let response = span.run(server.call(request)).await;
+                        message::encode(&span.end_with(response))
                     }
                     Err(error) => unreadable(&error),
                 },
-                (Lane::Requests, Some(Method::Forwarded)) => match message::decode_request(&payload) {
+                (ConnectionKind::Requests, Some(Method::Forwarded)) => match message::decode_request(&payload) {
                     Ok((request, trace)) => {
                         let span = Span::of_call(trace, "rpc");
-                        let answer = span.run(server.call_forwarded(request)).await;
-                        message::encode(&span.end_with(answer))
+                        let response = span.run(server.call_forwarded(request)).await;
+                        message::encode(&span.end_with(response))
                     }
                     Err(error) => unreadable(&error),
                 },
-                (Lane::Requests, Some(method @ (Method::Across | Method::ToPrimary))) => {
+                (ConnectionKind::Requests, Some(method @ (Method::Across | Method::ToPrimary))) => {
                     match message::decode_request(&payload) {
                         Ok((request, trace)) => {
                             let span = Span::of_call(trace, "rpc");
-                            let answer = span.run(server.call_across(request, method == Method::ToPrimary)).await;
-                            message::encode(&span.end_with(answer))
+                            let response = span.run(server.call_across(request, method == Method::ToPrimary)).await;
+                            message::encode(&span.end_with(response))
                         }
                         Err(error) => unreadable(&error),
                     }
                 }
-                (Lane::Probes, Some(Method::Ping)) => Bytes::new(),
-                (Lane::Requests, Some(Method::Offer)) => match message::decode(&payload) {
-                    Ok(offer) => message::encode(&server.answer_offer(&offer).await),
+                (ConnectionKind::Probes, Some(Method::Ping)) => Bytes::new(),
+                (ConnectionKind::Requests, Some(Method::Offer)) => match message::decode(&payload) {
+                    Ok(offer) => message::encode(&server.handle_offer(&offer).await),
                     Err(error) => unreadable(&error),
                 },
-                (Lane::Requests, Some(Method::Pull)) => match message::decode(&payload) {
+                (ConnectionKind::Requests, Some(Method::Pull)) => match message::decode(&payload) {
                     Ok(pull) => message::encode(&server.pull(pull).await),
                     Err(error) => unreadable(&error),
                 },
-                (Lane::Requests, Some(Method::Push)) => match message::decode(&payload) {
+                (ConnectionKind::Requests, Some(Method::Push)) => match message::decode(&payload) {
                     Ok(push) => message::encode(&server.push(push).await),
                     Err(error) => unreadable(&error),
                 },
-                (Lane::Introductions, Some(Method::Introduce)) => match message::decode(&payload) {
-                    Ok(plea) => message::encode(&Box::pin(server.introduce(plea)).await),
+                (ConnectionKind::AutoConfig, Some(Method::AutoConfig)) => match message::decode(&payload) {
+                    Ok(auto_config_request) => {
+                        message::encode(&Box::pin(server.configure_client(auto_config_request)).await)
+                    }
                     Err(error) => unreadable(&error),
                 },
-                (Lane::Entries | Lane::Heartbeats | Lane::Snapshots, Some(method)) => {
+                (ConnectionKind::Entries | ConnectionKind::Heartbeats | ConnectionKind::Snapshots, Some(method)) => {
                     server.raft().inbound().handle(method, payload).await
                 }
                 (_, _) => unreadable(&"unknown RPC method"),

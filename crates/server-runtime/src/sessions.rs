@@ -26,7 +26,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 pub struct SessionClocks {
     timers: SessionTimers,
     locks: LockClock,
-    began: Instant,
+    started: Instant,
     ttl_min: Duration,
     /// Notified when a session expires earlier than all others.
     earlier: Notify,
@@ -43,11 +43,11 @@ impl SessionClocks {
     #[must_use]
     pub fn new(ttl_min: Duration) -> Self {
         let (timers, locks) = (SessionTimers::new(), LockClock::new());
-        Self { timers, locks, began: Instant::now(), ttl_min, earlier: Notify::new() }
+        Self { timers, locks, started: Instant::now(), ttl_min, earlier: Notify::new() }
     }
 
     fn now(&self) -> Duration {
-        self.began.elapsed()
+        self.started.elapsed()
     }
 
     /// Returns the leader's context for validating writes in this datacenter.
@@ -111,7 +111,7 @@ impl SessionClocks {
                 sleep(RETRY_INTERVAL).await;
             }
             self.timers.begin(term, self.now(), &raft.reader().load());
-            let next = self.timers.next().map_or(next_comparison, |next| (self.began + next).min(next_comparison));
+            let next = self.timers.next().map_or(next_comparison, |next| (self.started + next).min(next_comparison));
             tokio::select! {
                 () = sleep_until(next) => {}
                 () = self.earlier.notified() => continue,

@@ -56,8 +56,8 @@ impl Server {
         payload: bytes::Bytes,
         limit: Duration,
     ) -> Result<T, RequestError> {
-        let answer = self.datacenters().call_server((&to.datacenter, &to.server), method, payload, limit).await?;
-        decode(&answer)
+        let response = self.datacenters().call_server((&to.datacenter, &to.server), method, payload, limit).await?;
+        decode(&response)
     }
 
     /// Starts a transfer for a snapshot to restore.

@@ -17,7 +17,7 @@ use crate::acl::{Caller, Guard};
 use crate::endpoint;
 use crate::limits::{JITTER_PART, WAIT_DEFAULT, WAIT_MAX};
 use crate::request::{Body, Form, Page, Query, ReadOptions, RequestError};
-use crate::shared::{QueryResult, ReadKey, Shared};
+use crate::result_cache::{QueryResult, ReadKey, Shared};
 
 /// Requester of a read. Its permissions are resolved again for each view, because they can change while a read waits.
 #[derive(Clone, Copy)]
@@ -201,9 +201,9 @@ impl<'a> Read<'a> {
         if self.form == Form::Json {
             return endpoint::render(view, caller, query, filter, &self.page, datacenter);
         }
-        let (answer, is_filtered) = endpoint::evaluate_page(view, caller, query, filter, &self.page, datacenter)?;
-        let fencing_token = endpoint::fencing_token(view, query, &answer);
-        Ok(QueryResult { fencing_token, is_filtered, body: Body::Rows(answer) })
+        let (response, is_filtered) = endpoint::evaluate_page(view, caller, query, filter, &self.page, datacenter)?;
+        let fencing_token = endpoint::fencing_token(view, query, &response);
+        Ok(QueryResult { fencing_token, is_filtered, body: Body::Rows(response) })
     }
 
     /// Returns the data that the result depends on.

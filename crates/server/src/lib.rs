@@ -19,6 +19,6 @@ mod near;
 pub mod peering;
 pub mod replication;
 pub mod request;
-mod shared;
+mod result_cache;
 
-pub use shared::Shared;
+pub use result_cache::Shared;

@@ -16,7 +16,7 @@ pub const WAIT_MAX: Duration = Duration::from_secs(600);
 pub const JITTER_PART: u32 = 16;
 
 /// Maximum number of cached results.
-pub const SHARED_ANSWERS_MAX: usize = 4096;
+pub const CACHED_RESULTS_MAX: usize = 4096;
 
 /// Maximum number of consecutive splitters in a discovery chain.
 pub const CHAIN_DEPTH_MAX: usize = 64;
@@ -46,7 +46,7 @@ pub const SESSION_GRACE: Duration = Duration::from_secs(1);
 pub const LOCK_DELAY_GRANULARITY: Duration = Duration::from_millis(20);
 
 /// Time for which lock-delays are stored; longer than the longest delay.
-pub const LOCK_DELAY_KEPT: Duration = Duration::from_secs(62);
+pub const LOCK_DELAY_RETENTION: Duration = Duration::from_secs(62);
 /// Maximum number of tokens whose permissions a server caches.
 pub const CALLERS_MAX: usize = 65_536;
 

@@ -12,10 +12,10 @@ use crate::tokens;
 const ENVOY: &str = "envoy";
 /// Name of the volume with Envoy's configuration.
 const VOLUME: &str = "concord-envoy";
-const FOLDER: &str = "/run/concord-envoy";
+const DIR: &str = "/run/concord-envoy";
 /// Name of the volume with the ACL token.
 const TOKEN_VOLUME: &str = "concord-envoy-token";
-const TOKEN_FOLDER: &str = "/run/concord-envoy-token";
+const TOKEN_DIR: &str = "/run/concord-envoy-token";
 /// Port that answers `/ready`.
 const PORT_READY: u16 = 21_000;
 /// Longest time for the operator to register the pod.
@@ -29,7 +29,7 @@ const PROTOCOL: &str = "consul.hashicorp.com/connect-service-protocol";
 
 /// Settings of the cluster whose mesh the pods join.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Settings {
+pub struct InjectorSettings {
     /// Image with the program `consul`.
     pub agent_image: String,
     /// Image with Envoy.
@@ -49,7 +49,7 @@ pub struct Settings {
 ///
 /// # Errors
 /// When the pod cannot run Envoy; the text says why and what to do.
-pub(crate) fn patch(object: &Json, id: &str, settings: &Settings) -> Result<Json, String> {
+pub(crate) fn patch(object: &Json, id: &str, settings: &InjectorSettings) -> Result<Json, String> {
     let pod: Pod = serde_json::from_value(object.clone()).map_err(|error| format!("cannot read the pod: {error}"))?;
     check(&pod)?;
     let mut init = vec![bootstrap(settings), envoy(settings)];
@@ -94,13 +94,13 @@ fn check(pod: &Pod) -> Result<(), String> {
 }
 
 /// Returns the container that writes Envoy's configuration once the pod is registered.
-fn bootstrap(settings: &Settings) -> Json {
+fn bootstrap(settings: &InjectorSettings) -> Json {
     let mut container = container("envoy-bootstrap", &settings.agent_image, settings);
     container["args"] = json!([
         "connect",
         "envoy",
         "-bootstrap",
-        format!("-output={FOLDER}/bootstrap.json"),
+        format!("-output={DIR}/bootstrap.json"),
         format!("-node-name={NODE}"),
         format!("-proxy-id={}", proxy_id("$(POD_UID)")),
         format!("-wait={REGISTERED_MAX}"),
@@ -116,19 +116,19 @@ fn bootstrap(settings: &Settings) -> Json {
     ]);
     container["resources"] = json!({"requests": {"cpu": "10m", "memory": "16Mi"}});
     if settings.has_acl {
-        let mount = json!({"name": TOKEN_VOLUME, "mountPath": TOKEN_FOLDER, "readOnly": true});
+        let mount = json!({"name": TOKEN_VOLUME, "mountPath": TOKEN_DIR, "readOnly": true});
         container["volumeMounts"].as_array_mut().into_iter().for_each(|mounts| mounts.push(mount.clone()));
-        let flag = format!("-token-file={TOKEN_FOLDER}/{}", tokens::KEY);
+        let flag = format!("-token-file={TOKEN_DIR}/{}", tokens::KEY);
         container["args"].as_array_mut().into_iter().for_each(|arguments| arguments.push(flag.clone().into()));
     }
     container
 }
 
-fn envoy(settings: &Settings) -> Json {
+fn envoy(settings: &InjectorSettings) -> Json {
     let mut container = container(ENVOY, &settings.envoy_image, settings);
     container["args"] = json!([
         "--config-path",
-        format!("{FOLDER}/bootstrap.json"),
+        format!("{DIR}/bootstrap.json"),
         "--disable-hot-restart",
         "--concurrency",
         "2",
@@ -144,13 +144,13 @@ fn envoy(settings: &Settings) -> Json {
     container
 }
 
-fn container(name: &str, image: &str, settings: &Settings) -> Json {
+fn container(name: &str, image: &str, settings: &InjectorSettings) -> Json {
     json!({
         "name": name,
         "image": image,
         "imagePullPolicy": settings.pull_policy,
         "terminationMessagePolicy": "FallbackToLogsOnError",
-        "volumeMounts": [{"name": VOLUME, "mountPath": FOLDER}],
+        "volumeMounts": [{"name": VOLUME, "mountPath": DIR}],
         "securityContext": {
             "runAsNonRoot": true,
             "runAsUser": USER,
@@ -180,10 +180,10 @@ mod tests {
         })
     }
 
-    fn settings() -> Settings {
+    fn settings() -> InjectorSettings {
         let [agent_image, envoy_image, pull_policy] = ["concord:1", "envoy:1", "IfNotPresent"].map(str::to_owned);
         let [agent, agent_grpc] = ["http://consul-agent:8500", "consul-agent:8502"].map(str::to_owned);
-        Settings { agent_image, envoy_image, pull_policy, agent, agent_grpc, has_acl: true }
+        InjectorSettings { agent_image, envoy_image, pull_policy, agent, agent_grpc, has_acl: true }
     }
 
     #[test]
@@ -199,7 +199,8 @@ mod tests {
         assert_eq!(containers[1]["restartPolicy"], "Always");
         assert_eq!(containers[2]["futureField"], 2, "unknown fields are kept");
         assert_eq!(value("/spec/volumes")[1]["secret"]["secretName"], "concord-envoy-7");
-        let without_acl = super::patch(&pod(), "7", &Settings { has_acl: false, ..settings() }).expect("a patch");
+        let without_acl =
+            super::patch(&pod(), "7", &InjectorSettings { has_acl: false, ..settings() }).expect("a patch");
         assert!(!without_acl.to_string().contains("token"), "{without_acl}");
         let annotations = value("/metadata/annotations");
         assert_eq!((&annotations[UPSTREAMS], &annotations[RUNS_ENVOY.0]), (&json!("api:1234"), &json!("envoy")));

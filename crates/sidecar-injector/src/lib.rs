@@ -8,6 +8,6 @@ mod review;
 mod server;
 pub mod tokens;
 
-pub use containers::Settings;
+pub use containers::InjectorSettings;
 pub use review::{condition, review};
 pub use server::{certificate, serve};

@@ -4,7 +4,7 @@ use kubernetes_catalog::envoy::REQUESTS;
 use model::encode_base64;
 use serde_json::{Value as Json, json};
 
-use crate::containers::{Settings, patch};
+use crate::containers::{InjectorSettings, patch};
 
 /// Returns the CEL expression for the pods that ask for Envoy. The API server evaluates it, so that no other pod depends on the
 /// webhook.
@@ -20,7 +20,7 @@ pub fn condition() -> String {
 ///
 /// # Errors
 /// When it is not an admission request.
-pub fn review(admission: &Json, settings: Result<Settings, String>) -> Result<Json, String> {
+pub fn review(admission: &Json, settings: Result<InjectorSettings, String>) -> Result<Json, String> {
     let request = &admission["request"];
     let uid = request["uid"].as_str().ok_or("not an AdmissionReview: request.uid is missing")?;
     let mut response = json!({"uid": uid, "allowed": true});

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::containers::Settings;
+use crate::containers::InjectorSettings;
 use crate::review::review;
 
 /// Timeout for the TLS handshake.
@@ -59,7 +59,7 @@ pub async fn serve<F>(
     settings: impl Fn() -> F + Clone + Send + Sync + 'static,
 ) -> io::Result<()>
 where
-    F: Future<Output = Result<Settings, String>> + Send,
+    F: Future<Output = Result<InjectorSettings, String>> + Send,
 {
     let handle = async move |body: Bytes| {
         let response = match serde_json::from_slice(&body) {
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     /// Sends a question over TLS. Returns the response with its head.
-    async fn ask(address: SocketAddr, root: CertificateDer<'static>, question: &str) -> String {
+    async fn send_request(address: SocketAddr, root: CertificateDer<'static>, question: &str) -> String {
         let mut roots = RootCertStore::empty();
         roots.add(root).expect("a root");
         let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
@@ -152,19 +152,19 @@ mod tests {
 
     #[tokio::test]
     async fn questions_are_answered_over_tls() {
-        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
-        let config = certificate(&made.cert.pem(), &made.signing_key.serialize_pem()).expect("settings");
+        let created = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
+        let config = certificate(&created.cert.pem(), &created.signing_key.serialize_pem()).expect("settings");
         let socket = TcpListener::bind("127.0.0.1:0").await.expect("a socket");
         let address = socket.local_addr().expect("an address");
         let (_sender, tls) = watch::channel(config);
         tokio::spawn(serve(socket, tls, async || Err("no mesh".to_owned())));
         let question = r#"{"request": {"uid": "7", "object": {}}}"#;
-        let response = ask(address, made.cert.der().clone(), question).await;
+        let response = send_request(address, created.cert.der().clone(), question).await;
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
         for part in [r#""uid":"7""#, r#""allowed":false"#, r#""message":"no mesh""#] {
             assert!(response.contains(part), "{response}");
         }
-        let response = ask(address, made.cert.der().clone(), "{}").await;
+        let response = send_request(address, created.cert.der().clone(), "{}").await;
         assert!(response.starts_with("HTTP/1.1 400"), "{response}");
     }
 }

@@ -68,8 +68,8 @@ impl View {
                     continue;
                 }
                 last = name;
-                let place = (name.to_owned(), link.port);
-                links.entry(place).or_insert_with(|| GatewayLink {
+                let entry_key = (name.to_owned(), link.port);
+                links.entry(entry_key).or_insert_with(|| GatewayLink {
                     service: Named { name: name.to_owned() },
                     from_wildcard: true,
                     ..link.clone()

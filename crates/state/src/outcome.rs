@@ -1,6 +1,6 @@
 //! Result of applying a command.
 
-use model::TxnAnswer;
+use model::TxnResponse;
 use serde::{Deserialize, Serialize};
 
 /// Result of an applied command, which is the same on every server.
@@ -17,7 +17,7 @@ pub enum Outcome {
     /// client.
     Error(String),
     /// Result of a transaction.
-    Txn(TxnAnswer),
+    Txn(TxnResponse),
     /// The command has an unknown type that may be skipped.
     Skipped,
 }

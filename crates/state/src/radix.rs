@@ -273,8 +273,8 @@ impl<T: Clone + Stamp> Tree<T> {
         let value = node.value.take()?;
         refresh_max_stamp(node);
         self.len -= 1;
-        let kept = tidy(target, path.is_empty(), changes);
-        self.close_path(&mut path, kept, changes);
+        let retained = tidy(target, path.is_empty(), changes);
+        self.close_path(&mut path, retained, changes);
         Some(value)
     }
 
@@ -292,8 +292,8 @@ impl<T: Clone + Stamp> Tree<T> {
             pending.extend(node.kids.iter().map(|(_, kid)| &**kid));
         }
         self.len -= removed;
-        let kept = if path.is_empty() { Some(Arc::new(Node::new(&[], None))) } else { None };
-        self.close_path(&mut path, kept, changes);
+        let retained = if path.is_empty() { Some(Arc::new(Node::new(&[], None))) } else { None };
+        self.close_path(&mut path, retained, changes);
         removed
     }
 
@@ -321,17 +321,17 @@ impl<T: Clone + Stamp> Tree<T> {
         (path, current)
     }
 
-    /// Reassembles the tree after [`Self::open_path`], without the lowest node if `kept` is `None`.
-    fn close_path(&mut self, path: &mut Path<T>, mut kept: Option<Arc<Node<T>>>, changes: &mut Changes) {
+    /// Reassembles the tree after [`Self::open_path`], without the lowest node if `retained` is `None`.
+    fn close_path(&mut self, path: &mut Path<T>, mut retained: Option<Arc<Node<T>>>, changes: &mut Changes) {
         while let Some((at, mut parent)) = path.pop() {
             let node = own(&mut parent, changes);
-            if let Some(kid) = kept.take() {
+            if let Some(kid) = retained.take() {
                 node.kids.insert(at, (kid.edge[0], kid));
             }
             refresh_max_stamp(node);
-            kept = tidy(parent, path.is_empty(), changes);
+            retained = tidy(parent, path.is_empty(), changes);
         }
-        if let Some(root) = kept {
+        if let Some(root) = retained {
             self.root = root;
         }
     }

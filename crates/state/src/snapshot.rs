@@ -379,16 +379,16 @@ fn name(kind: u8) -> Option<&'static str> {
 fn read_record(draft: &mut Draft, kind: u8, number: u64, body: &[u8]) -> Result<(), SnapshotError> {
     let malformed = |source| SnapshotError::Malformed { number, source };
     match kind {
-        NODE => draft.place_node(Arc::new(decode::<Node>(body).map_err(malformed)?)),
+        NODE => draft.insert_node(Arc::new(decode::<Node>(body).map_err(malformed)?)),
         SERVICE => {
             let ServiceRecord { node, service } = decode(body).map_err(malformed)?;
             if draft.tables.node(&node).is_none() {
                 return Err(SnapshotError::Inconsistent(format!("service {} is on unknown node {node}", service.id)));
             }
-            draft.place_service(&node, Arc::new(service));
+            draft.insert_service(&node, Arc::new(service));
         }
-        CHECK => draft.place_check_joined(&Arc::new(decode::<HealthCheck>(body).map_err(malformed)?)),
-        KV => draft.place_entry(decode::<KvEntry>(body).map_err(malformed)?),
+        CHECK => draft.insert_check_joined(&Arc::new(decode::<HealthCheck>(body).map_err(malformed)?)),
+        KV => draft.insert_entry(decode::<KvEntry>(body).map_err(malformed)?),
         TOMBSTONE => {
             let record: StampRecord = decode(body).map_err(malformed)?;
             draft.tables.tombstones.insert(&record.key, record.index, &mut draft.changes);
@@ -397,12 +397,12 @@ fn read_record(draft: &mut Draft, kind: u8, number: u64, body: &[u8]) -> Result<
             let record: StampRecord = decode(body).map_err(malformed)?;
             draft.tables.indexes.insert(&record.key, record.index, &mut draft.changes);
         }
-        SESSION => draft.place_session(&Arc::new(decode::<Session>(body).map_err(malformed)?)),
+        SESSION => draft.insert_session(&Arc::new(decode::<Session>(body).map_err(malformed)?)),
         HELD_LOCK => draft.hold(decode::<HeldLock>(body).map_err(malformed)?),
-        LOCK_DELAY => draft.place_lock_delay(decode::<LockDelay>(body).map_err(malformed)?),
+        LOCK_DELAY => draft.insert_lock_delay(decode::<LockDelay>(body).map_err(malformed)?),
         AUTOPILOT => draft.tables.autopilot = Some(Arc::new(decode(body).map_err(malformed)?)),
         KV_HISTORY => draft.tables.history = decode(body).map_err(malformed)?,
-        KEY_HISTORY => draft.place_history(decode::<KeyHistory>(body).map_err(malformed)?),
+        KEY_HISTORY => draft.insert_history(decode::<KeyHistory>(body).map_err(malformed)?),
         RESTORED => draft.tables.restored = decode(body).map_err(malformed)?,
         STAGED => {
             let StagedRecord { id, bytes } = decode(body).map_err(malformed)?;
@@ -411,20 +411,20 @@ fn read_record(draft: &mut Draft, kind: u8, number: u64, body: &[u8]) -> Result<
                 Arc::make_mut(staged).chunks.push(bytes);
             }
         }
-        ACL_TOKEN => draft.place_token(decode(body).map_err(malformed)?),
-        ACL_POLICY => draft.place_policy(decode(body).map_err(malformed)?),
-        ACL_ROLE => draft.place_role(decode(body).map_err(malformed)?),
-        ACL_AUTH_METHOD => draft.place_auth_method(decode(body).map_err(malformed)?),
-        ACL_BINDING_RULE => draft.place_binding_rule(decode(body).map_err(malformed)?),
+        ACL_TOKEN => draft.insert_token(decode(body).map_err(malformed)?),
+        ACL_POLICY => draft.insert_policy(decode(body).map_err(malformed)?),
+        ACL_ROLE => draft.insert_role(decode(body).map_err(malformed)?),
+        ACL_AUTH_METHOD => draft.insert_auth_method(decode(body).map_err(malformed)?),
+        ACL_BINDING_RULE => draft.insert_binding_rule(decode(body).map_err(malformed)?),
         ACL_SERVER_SECRET => draft.tables.acl.server_secret = Some(decode(body).map_err(malformed)?),
-        CONFIG_ENTRY => draft.place_config_entry(Arc::new(decode(body).map_err(malformed)?)),
-        INTENTION => draft.place_intention(&decode(body).map_err(malformed)?),
-        VIRTUAL_IPS => draft.place_virtual_ips(decode(body).map_err(malformed)?),
-        MESH_CA => draft.place_mesh_ca(Arc::new(decode(body).map_err(malformed)?)),
-        COORDINATE => draft.place_coordinate(Arc::new(decode::<NodeCoordinate>(body).map_err(malformed)?)),
-        PREPARED_QUERY => draft.place_prepared_query(Arc::new(decode::<PreparedQuery>(body).map_err(malformed)?)),
-        PEERING => draft.place_peering(Arc::new(decode::<Peering>(body).map_err(malformed)?)),
-        IMPORTED_SERVICE => draft.place_imported(decode::<ImportedService>(body).map_err(malformed)?),
+        CONFIG_ENTRY => draft.insert_config_entry(Arc::new(decode(body).map_err(malformed)?)),
+        INTENTION => draft.insert_intention(&decode(body).map_err(malformed)?),
+        VIRTUAL_IPS => draft.insert_virtual_ips(decode(body).map_err(malformed)?),
+        MESH_CA => draft.insert_mesh_ca(Arc::new(decode(body).map_err(malformed)?)),
+        COORDINATE => draft.insert_coordinate(Arc::new(decode::<NodeCoordinate>(body).map_err(malformed)?)),
+        PREPARED_QUERY => draft.insert_prepared_query(Arc::new(decode::<PreparedQuery>(body).map_err(malformed)?)),
+        PEERING => draft.insert_peering(Arc::new(decode::<Peering>(body).map_err(malformed)?)),
+        IMPORTED_SERVICE => draft.insert_imported(decode::<ImportedService>(body).map_err(malformed)?),
         _ if kind & IGNORABLE != 0 => {}
         _ => return Err(SnapshotError::UnknownRecord(kind)),
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use model::{
     AutopilotConfig, ConfigEntry, EntryKind, HealthCheck, Intention, Key, KvEntry, KvSince, LockDelay, MeshCa, Node,
-    NodeCoordinate, NodeId, Peering, PreparedQuery, ServiceName, Session, Timestamp, TxnAnswer, TxnRead, VirtualIps,
+    NodeCoordinate, NodeId, Peering, PreparedQuery, ServiceName, Session, Timestamp, TxnRead, TxnResponse, VirtualIps,
     WILDCARD,
 };
 
@@ -358,7 +358,7 @@ impl View {
 
     /// Executes a read-only transaction.
     #[must_use]
-    pub fn read_txn(&self, operations: &[TxnRead]) -> TxnAnswer {
+    pub fn read_txn(&self, operations: &[TxnRead]) -> TxnResponse {
         read_all(&self.tables, operations)
     }
 

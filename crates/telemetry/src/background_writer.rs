@@ -60,8 +60,8 @@ impl<T: Send + 'static> BackgroundWriter<T> {
 
     /// Queues an item. Returns whether there was space for it.
     pub fn put(&self, item: T) -> bool {
-        let has_room = self.counts.waiting.fetch_add(1, Ordering::Relaxed) < WAITING_MAX;
-        let is_taken = has_room && self.jobs.send(Job::Item(item)).is_ok();
+        let has_capacity = self.counts.waiting.fetch_add(1, Ordering::Relaxed) < WAITING_MAX;
+        let is_taken = has_capacity && self.jobs.send(Job::Item(item)).is_ok();
         if !is_taken {
             self.counts.waiting.fetch_sub(1, Ordering::Relaxed);
             self.counts.lost.fetch_add(1, Ordering::Relaxed);

@@ -73,10 +73,10 @@ mod tests {
         let first = UNIX_EPOCH + Duration::from_secs(1_795_375_430);
         series.record(1.0, first);
         assert_eq!(json(&registry, first)["Counters"], json!([]), "the interval under way is not shown");
-        let shown = json(&registry, first + INTERVAL);
-        assert_eq!(shown["Timestamp"], "2026-11-22 19:23:50 +0000 UTC");
-        assert_eq!(shown["Counters"][0]["Name"], "consul.rpc.request");
-        assert_eq!(shown["Counters"][0]["Rate"], 0.1);
-        assert_eq!(shown["Gauges"][0]["Name"], "consul.vm.raft.applied_index");
+        let rendered = json(&registry, first + INTERVAL);
+        assert_eq!(rendered["Timestamp"], "2026-11-22 19:23:50 +0000 UTC");
+        assert_eq!(rendered["Counters"][0]["Name"], "consul.rpc.request");
+        assert_eq!(rendered["Counters"][0]["Rate"], 0.1);
+        assert_eq!(rendered["Gauges"][0]["Name"], "consul.vm.raft.applied_index");
     }
 }

@@ -32,8 +32,8 @@ pub fn text(registry: &Registry, now: SystemTime) -> String {
             Kind::Sample => {
                 head(&mut out, &mut last, &name, "summary");
                 let values = series.quantiles(&QUANTILES.map(|(share, _)| share), now);
-                for ((_, shown), value) in QUANTILES.iter().zip(values) {
-                    line(&mut out, &name, labels, Some(shown), value);
+                for ((_, rendered), value) in QUANTILES.iter().zip(values) {
+                    line(&mut out, &name, labels, Some(rendered), value);
                 }
                 line(&mut out, &format!("{name}_sum"), labels, None, total.sum);
                 line(&mut out, &format!("{name}_count"), labels, None, total.count as f64);

@@ -27,8 +27,8 @@ impl Reservoir {
             self.values.push(value);
             return;
         }
-        let place = self.random.random_range(0..self.seen);
-        if let Some(slot) = usize::try_from(place).ok().and_then(|place| self.values.get_mut(place)) {
+        let position = self.random.random_range(0..self.seen);
+        if let Some(slot) = usize::try_from(position).ok().and_then(|position| self.values.get_mut(position)) {
             *slot = value;
         }
     }

@@ -231,7 +231,7 @@ impl InputQuery {
         let Key { datacenter, query, filter, .. } = key;
         let options =
             ReadOptions { min_index: index, wait_ms: WAIT.as_millis() as u64, filter, ..ReadOptions::default() };
-        self.ask(datacenter, options, query).await
+        self.send_request(datacenter, options, query).await
     }
 
     /// Returns datacenter, query and filter of an input that the servers have.
@@ -272,13 +272,18 @@ impl InputQuery {
         if executions > 0 {
             sleep(QUERY_INTERVAL).await;
         }
-        let asker = QuerySource { agent: self.shared.rights.node().clone(), ..QuerySource::default() };
+        let asker = QuerySource { agent: self.shared.acl_resolver.node().clone(), ..QuerySource::default() };
         let query = ExecuteQuery { id_or_name: name.to_owned(), connect: true, asker, ..ExecuteQuery::default() };
-        let (result, _) = self.ask(String::new(), ReadOptions::default(), Query::ExecuteQuery(query)).await?;
+        let (result, _) = self.send_request(String::new(), ReadOptions::default(), Query::ExecuteQuery(query)).await?;
         Ok((sorted(result), executions + 1))
     }
 
-    async fn ask(&self, datacenter: String, options: ReadOptions, query: Query) -> Result<(Bytes, u64), RequestError> {
+    async fn send_request(
+        &self,
+        datacenter: String,
+        options: ReadOptions,
+        query: Query,
+    ) -> Result<(Bytes, u64), RequestError> {
         let action = Action::Read(ReadOptions { form: Form::Json, ..options }, query);
         let request = Request { datacenter, token: self.source.token.clone(), action };
         match self.shared.backend.call(request).await? {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use acl::{Level, Resource};
 use backend::Backend;
 use backend::acl_resolver::AclResolver;
-use backend::cache::AnswerCache;
+use backend::cache::ResponseCache;
 use backend::leaf_certificates::LeafCertCache;
 use bytes::Bytes;
 use h2::server::SendResponse;
@@ -55,11 +55,11 @@ pub struct Shared {
     /// The servers.
     pub backend: Backend,
     /// ACL resolution of this agent.
-    pub rights: AclResolver,
+    pub acl_resolver: AclResolver,
     /// Registrations of this agent.
     pub local: Arc<LocalAgent>,
     /// Cache of the inputs.
-    pub cache: Arc<AnswerCache>,
+    pub cache: Arc<ResponseCache>,
     /// Inputs that streams follow now.
     pub inputs: FollowedInputs,
     /// Certificates of local services.
@@ -92,7 +92,7 @@ impl Shared {
 
     /// Checks that a token may represent a service.
     async fn authorize(&self, token: &Token, service: &str) -> Result<(), Status> {
-        let caller = self.rights.caller(token).await.map_err(refusal)?;
+        let caller = self.acl_resolver.caller(token).await.map_err(refusal)?;
         caller.require(Resource::Service, service, Level::Write).map_err(refusal)
     }
 
@@ -278,7 +278,7 @@ fn start_stream(
         grpc::refuse(respond, &Status::new(Code::ResourceExhausted, text));
         return None;
     };
-    let token = token(request.headers()).unwrap_or_else(|| shared.rights.tokens().default_token());
+    let token = token(request.headers()).unwrap_or_else(|| shared.acl_resolver.tokens().default_token());
     let responses = grpc::accept(respond)?;
     let (requests, shared) = (Requests::new(request.into_body()), Arc::clone(shared));
     Some(async move {

@@ -58,10 +58,11 @@ impl Connected {
     /// Stores what the proxy has rejected.
     pub(crate) fn set_rejections(&self, session: &Session) {
         let rejections = session.rejections();
-        let shown = rejections.map(|(kind, name, it)| json!({"Type": kind.name(), "Name": name, "Reason": it.reason}));
-        let shown: Vec<Json> = shown.collect();
+        let rendered =
+            rejections.map(|(kind, name, it)| json!({"Type": kind.name(), "Name": name, "Reason": it.reason}));
+        let rendered: Vec<Json> = rendered.collect();
         if let Some(entry) = self.proxies.lock().get_mut(&self.id) {
-            entry.rejections = shown;
+            entry.rejections = rendered;
         }
     }
 }
@@ -86,13 +87,13 @@ impl Proxies {
     /// Returns the proxies of the services that `is_visible` accepts.
     #[must_use]
     pub fn list(&self, is_visible: impl Fn(&str) -> bool) -> Vec<Json> {
-        let shown = |entry: &Entry| {
+        let rendered = |entry: &Entry| {
             json!({
                 "ProxyID": entry.proxy, "Service": entry.service, "EnvoyVersion": entry.version,
                 "Rejected": entry.rejections,
             })
         };
-        self.lock().values().filter(|entry| is_visible(&entry.service)).map(shown).collect()
+        self.lock().values().filter(|entry| is_visible(&entry.service)).map(rendered).collect()
     }
 
     /// Returns the service and the current configuration of a proxy, by kind and name; `None` if it is not connected.
@@ -111,12 +112,12 @@ impl Proxies {
 /// Returns all resources by kind and name. Private keys are left out.
 pub(crate) fn configuration(snapshot: &Snapshot<'_>) -> Json {
     let of = |kind: Kind| -> Map<String, Json> { snapshot.documents(kind).into_iter().collect() };
-    let mut shown: Map<String, Json> =
+    let mut rendered: Map<String, Json> =
         Kind::ALL.into_iter().map(|kind| (kind.name().to_owned(), Json::Object(of(kind)))).collect();
-    for secret in shown["secret"].as_object_mut().into_iter().flat_map(Map::values_mut) {
+    for secret in rendered["secret"].as_object_mut().into_iter().flat_map(Map::values_mut) {
         if let Some(key) = secret.pointer_mut("/tls_certificate/private_key") {
             *key = json!({"inline_string": "hidden"});
         }
     }
-    Json::Object(shown)
+    Json::Object(rendered)
 }

@@ -96,11 +96,11 @@ pub(crate) fn route(definition: &Json, mut action: Json) -> Json {
 }
 
 /// Adds `RequestHeaders` and `ResponseHeaders` to a route, virtual host or cluster.
-pub(crate) fn add_header_changes(place: &mut Json, changes: &Json) {
+pub(crate) fn add_header_changes(target: &mut Json, changes: &Json) {
     for (field, direction) in [("RequestHeaders", "request"), ("ResponseHeaders", "response")] {
         let (added, removed) = header_changes(&changes[field]);
-        place[format!("{direction}_headers_to_add")] = added;
-        place[format!("{direction}_headers_to_remove")] = removed;
+        target[format!("{direction}_headers_to_add")] = added;
+        target[format!("{direction}_headers_to_remove")] = removed;
     }
 }
 
@@ -193,7 +193,7 @@ fn header_changes(changes: &Json) -> (Json, Json) {
 /// Returns what requests with the same instance have in common.
 fn hash_policy(policy: &Json) -> Json {
     let value = text(policy, "FieldValue");
-    let mut shown = match text(policy, "Field") {
+    let mut rendered = match text(policy, "Field") {
         "header" => json!({"header": {"header_name": value}}),
         "query_parameter" => json!({"query_parameter": {"name": value}}),
         "cookie" => {
@@ -207,6 +207,6 @@ fn hash_policy(policy: &Json) -> Json {
         }
         _ => json!({"connection_properties": {"source_ip": true}}),
     };
-    shown["terminal"] = (policy["Terminal"] == true).into();
-    shown
+    rendered["terminal"] = (policy["Terminal"] == true).into();
+    rendered
 }

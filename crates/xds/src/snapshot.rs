@@ -184,9 +184,9 @@ impl<'a> Snapshot<'a> {
             false => InputKey::Chain(self.chain_key(upstream, name, datacenter)),
         };
         let chain = DiscoveryChain::deserialize(&self.inputs.json(&input)["Chain"]).ok().filter(|_| !is_query);
-        let place = if datacenter.is_empty() { String::new() } else { format!("?dc={datacenter}") };
+        let location = if datacenter.is_empty() { String::new() } else { format!("?dc={datacenter}") };
         let kind = if is_query { "prepared_query:" } else { "" };
-        let (id, host) = (format!("{kind}{name}{place}"), host.unwrap_or_default().to_owned());
+        let (id, host) = (format!("{kind}{name}{location}"), host.unwrap_or_default().to_owned());
         Some(Upstream { id, host, port, config, input, chain })
     }
 

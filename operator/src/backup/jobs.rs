@@ -15,10 +15,10 @@ use operator_api::backup::{ConsulBackup, ConsulBackupSpec, ConsulRestore, WorkSt
 
 use super::pod::{Task, pod};
 use super::work::{PodState, Step, after, attempt, is_over, next, pod_state};
+use crate::api_error::{error_message, is_final};
 use crate::diagnosis::explain;
-use crate::refusal::{is_final, sentence};
 use crate::resources::ResourceContext;
-use crate::resources::context::{NamespacedResource, work};
+use crate::resources::context::{NamespacedResource, run_controller};
 
 /// Interval for checking operations that wait for a pod, a quota or a backup.
 const REQUEUE_WAITING: Duration = Duration::from_secs(5);
@@ -31,7 +31,10 @@ pub(super) trait Work: NamespacedResource {
     fn status(&self) -> Option<&WorkStatus>;
 
     /// Returns the task of the pod; `Ok(None)` if it is not known yet. Errors are messages for the status.
-    fn task(&self, shell: &ResourceContext) -> impl Future<Output = kube::Result<Result<Option<Task>, String>>> + Send;
+    fn task(
+        &self,
+        resources: &ResourceContext,
+    ) -> impl Future<Output = kube::Result<Result<Option<Task>, String>>> + Send;
 }
 
 impl Work for ConsulBackup {
@@ -55,11 +58,11 @@ impl Work for ConsulRestore {
         self.status.as_ref()
     }
 
-    async fn task(&self, shell: &ResourceContext) -> kube::Result<Result<Option<Task>, String>> {
+    async fn task(&self, resource_context: &ResourceContext) -> kube::Result<Result<Option<Task>, String>> {
         let spec = self.spec.clone();
         let (store, file) = match (&spec.backup, spec.store, spec.file) {
             (Some(name), ..) => {
-                let backups: Api<ConsulBackup> = shell.beside(self);
+                let backups: Api<ConsulBackup> = resource_context.api_in_namespace_of(self);
                 let Some(backup) = backups.get_opt(name).await? else {
                     return Ok(Err(format!("there is no ConsulBackup {name}")));
                 };
@@ -81,40 +84,41 @@ impl Work for ConsulRestore {
 }
 
 /// Runs the controller for one kind until the program is stopped.
-pub(super) async fn run<K: Work>(shell: Arc<ResourceContext>) {
+pub(super) async fn run<K: Work>(resources: Arc<ResourceContext>) {
     let ours = watcher::Config::default().labels("app.kubernetes.io/name=concord-backup");
-    let controller = Controller::new(shell.watched::<K>(), watcher::Config::default());
-    work(controller.owns(shell.watched::<Pod>(), ours), reconcile::<K>, shell).await;
+    let controller = Controller::new(resources.watched::<K>(), watcher::Config::default());
+    run_controller(controller.owns(resources.watched::<Pod>(), ours), reconcile::<K>, resources).await;
 }
 
-async fn reconcile<K: Work>(object: Arc<K>, shell: Arc<ResourceContext>) -> kube::Result<Requeue> {
-    let Some(object) = shell.fresh(&*object).await? else { return Ok(Requeue::await_change()) };
+async fn reconcile<K: Work>(object: Arc<K>, resources: Arc<ResourceContext>) -> kube::Result<Requeue> {
+    let Some(object) = resources.fresh(&*object).await? else { return Ok(Requeue::await_change()) };
     let status = object.status().cloned().unwrap_or_default();
     if object.meta().deletion_timestamp.is_some() || is_over(&status) {
         return Ok(Requeue::await_change());
     }
-    let pods: Api<Pod> = shell.beside(&object);
+    let pods: Api<Pod> = resources.api_in_namespace_of(&object);
     let kind = K::kind(&()).to_lowercase();
     let name = |attempt: u32| format!("{}-{}-{attempt}", object.name_any(), kind.trim_start_matches("consul"));
     let found = pods.get_opt(&name(attempt(&status))).await?;
     let mut state = found.as_ref().map_or(PodState::Missing, pod_state);
     if let (PodState::Busy(text), Some(pod)) = (&mut state, &found) {
-        *text = explain(&shell.client, pod).await.unwrap_or_default();
+        *text = explain(&resources.client, pod).await.unwrap_or_default();
     }
     let mut step = next(&status, &state, K::ATTEMPTS_MAX);
-    let task = object.task(&shell).await?;
+    let task = object.task(&resources).await?;
     let file = task.as_ref().ok().and_then(|task| task.as_ref()?.restore.clone());
     if let Step::Start(attempt) = step {
         match task {
             Ok(Some(task)) => {
                 let owner = serde_json::json!(object.controller_owner_ref(&()));
                 let namespace = object.namespace().unwrap_or_default();
-                let wanted = pod(&task, &name(attempt), &namespace, &shell.image, &owner);
-                if let Err(error) = create(&pods, &wanted).await {
+                let desired = pod(&task, &name(attempt), &namespace, &resources.image, &owner);
+                if let Err(error) = create(&pods, &desired).await {
                     if !is_final(&error) {
                         return Err(error);
                     }
-                    step = Step::Refused(format!("Kubernetes refuses Pod {}: {}", name(attempt), sentence(&error)));
+                    step =
+                        Step::Refused(format!("Kubernetes refuses Pod {}: {}", name(attempt), error_message(&error)));
                 }
             }
             Ok(None) => return Ok(Requeue::requeue(REQUEUE_WAITING)),
@@ -124,21 +128,21 @@ async fn reconcile<K: Work>(object: Arc<K>, shell: Arc<ResourceContext>) -> kube
     let generation = object.meta().generation.unwrap_or_default();
     let new = after(&status, &step, file.as_deref(), generation, &Timestamp::now().to_string());
     if new != status {
-        shell.write_status(&object, &new).await?;
+        resources.write_status(&object, &new).await?;
     }
     match &step {
         Step::Succeed(_) => {
-            shell.event(&object, EventType::Normal, "Succeeded", &format!("{} is done", new.file)).await;
+            resources.event(&object, EventType::Normal, "Succeeded", &format!("{} is done", new.file)).await;
             // The pod of a failed attempt is kept, so that its log can be read.
             if let Some(pod) = found {
                 let _gone_already = pods.delete(&pod.name_any(), &DeleteParams::default()).await;
             }
         }
-        Step::Fail(text) => shell.event(&object, EventType::Warning, "Failed", text).await,
+        Step::Fail(text) => resources.event(&object, EventType::Warning, "Failed", text).await,
         Step::Refused(text) | Step::Wait(text) => {
             if !text.is_empty() && new != status {
                 let reason = new.conditions.first().map(|condition| condition.reason.clone()).unwrap_or_default();
-                shell.event(&object, EventType::Warning, &reason, text).await;
+                resources.event(&object, EventType::Warning, &reason, text).await;
             }
             return Ok(Requeue::requeue(REQUEUE_WAITING));
         }
@@ -148,8 +152,8 @@ async fn reconcile<K: Work>(object: Arc<K>, shell: Arc<ResourceContext>) -> kube
 }
 
 /// Creates the pod. An existing pod was created before its attempt was written to the status.
-async fn create(pods: &Api<Pod>, wanted: &serde_json::Value) -> kube::Result<()> {
-    let pod: Pod = serde_json::from_value(wanted.clone()).map_err(kube::Error::SerdeError)?;
+async fn create(pods: &Api<Pod>, desired: &serde_json::Value) -> kube::Result<()> {
+    let pod: Pod = serde_json::from_value(desired.clone()).map_err(kube::Error::SerdeError)?;
     match pods.create(&PostParams::default(), &pod).await {
         Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
         other => other.map(drop),

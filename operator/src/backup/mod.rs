@@ -6,7 +6,7 @@
 
 mod jobs;
 pub mod pod;
-mod timer;
+mod schedules;
 pub mod work;
 
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use std::sync::Arc;
 use crate::resources::ResourceContext;
 
 /// Runs the controllers of backups until the program is stopped.
-pub async fn run(shell: Arc<ResourceContext>) {
+pub async fn run(resources: Arc<ResourceContext>) {
     tokio::join!(
-        jobs::run::<operator_api::ConsulBackup>(Arc::clone(&shell)),
-        jobs::run::<operator_api::ConsulRestore>(Arc::clone(&shell)),
-        timer::run(shell),
+        jobs::run::<operator_api::ConsulBackup>(Arc::clone(&resources)),
+        jobs::run::<operator_api::ConsulRestore>(Arc::clone(&resources)),
+        schedules::run(resources),
     );
 }

@@ -7,7 +7,7 @@ use operator_api::{ClusterRef, PodTemplate, Quantity, Resources, SecretKey};
 use serde_json::{Value, json};
 
 /// Mount path of the volume.
-const FOLDER: &str = "/backups";
+const DIR: &str = "/backups";
 /// Directory for snapshots during transfers.
 const SCRATCH: &str = "/scratch";
 /// File for the termination message of a container.
@@ -62,13 +62,13 @@ pub fn pod(task: &Task, name: &str, namespace: &str, image: &str, owner: &Value)
     if let Some(keep) = task.save {
         let words =
             ["agent".to_owned(), "-interval=0".into(), format!("-retain={keep}"), format!("-receipt={LAST_WORDS}")];
-        containers.push(container(SAVE, words.into_iter().chain(place(&task.store, false)).collect()));
+        containers.push(container(SAVE, words.into_iter().chain(location_flags(&task.store, false)).collect()));
     }
     if let Some(file) = &task.restore {
         let mut words = vec!["restore".to_owned()];
-        words.extend(place(&task.store, true));
+        words.extend(location_flags(&task.store, true));
         words.push(match &task.store.volume {
-            Some(volume) => format!("{}/{file}", folder(volume)),
+            Some(volume) => format!("{}/{file}", dir(volume)),
             None => file.clone(),
         });
         containers.push(container(RESTORE, words));
@@ -113,15 +113,15 @@ fn default_resources() -> Resources {
     resources
 }
 
-fn folder(volume: &Volume) -> String {
-    if volume.folder.is_empty() { FOLDER.to_owned() } else { format!("{FOLDER}/{}", volume.folder) }
+fn dir(volume: &Volume) -> String {
+    if volume.folder.is_empty() { DIR.to_owned() } else { format!("{DIR}/{}", volume.folder) }
 }
 
 /// Returns the flags for the location of the snapshots. For a restore from a volume, the file name already contains it.
-fn place(store: &Store, is_restore: bool) -> Vec<String> {
+fn location_flags(store: &Store, is_restore: bool) -> Vec<String> {
     let mut flags = Vec::new();
     if let Some(volume) = store.volume.as_ref().filter(|_| !is_restore) {
-        flags.push(format!("-local-path={}", folder(volume)));
+        flags.push(format!("-local-path={}", dir(volume)));
     }
     if let Some(Bucket { bucket, prefix, endpoint, region, encrypt, .. }) = &store.s3 {
         flags.push(format!("-aws-s3-bucket={bucket}"));
@@ -156,7 +156,7 @@ fn environment(task: &Task, namespace: &str) -> Vec<Value> {
 
 fn mounts(store: &Store) -> Value {
     match &store.volume {
-        Some(_) => json!([{"name": "store", "mountPath": FOLDER}]),
+        Some(_) => json!([{"name": "store", "mountPath": DIR}]),
         None => json!([{"name": "store", "mountPath": SCRATCH}]),
     }
 }

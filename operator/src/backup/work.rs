@@ -4,7 +4,7 @@ use operator_api::backup::WorkStatus;
 use serde::Deserialize;
 
 use super::pod::{RESTORE, SAVE};
-use crate::resources::conditions::{Verdict, condition};
+use crate::resources::conditions::{ConditionUpdate, condition};
 
 /// Output of the agent's program about a saved snapshot.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
@@ -88,14 +88,14 @@ pub fn after(status: &WorkStatus, step: &Step, file: Option<&str>, generation: i
         Step::Rest => return new,
         Step::Start(attempt) => {
             new.attempts = *attempt;
-            ("Running", Verdict::no("Started", format!("attempt {attempt}")))
+            ("Running", ConditionUpdate::no("Started", format!("attempt {attempt}")))
         }
         Step::Wait(text) => {
             new.attempts = attempt(status);
             let reason = if text.is_empty() { "Working" } else { "PodNotRunning" };
-            ("Running", Verdict::no(reason, text.clone()))
+            ("Running", ConditionUpdate::no(reason, text.clone()))
         }
-        Step::Refused(text) => ("Running", Verdict::no("Refused", text.clone())),
+        Step::Refused(text) => ("Running", ConditionUpdate::no("Refused", text.clone())),
         Step::Succeed(receipt) => {
             let receipt = receipt.clone().unwrap_or_default();
             match file {
@@ -110,17 +110,17 @@ pub fn after(status: &WorkStatus, step: &Step, file: Option<&str>, generation: i
                     new.sha256 = receipt.sum;
                 }
             }
-            ("Succeeded", Verdict::yes("Succeeded", "completed and verified"))
+            ("Succeeded", ConditionUpdate::yes("Succeeded", "completed and verified"))
         }
-        Step::Fail(text) => ("Failed", Verdict::no("Failed", text.clone())),
+        Step::Fail(text) => ("Failed", ConditionUpdate::no("Failed", text.clone())),
     };
     phase.clone_into(&mut new.phase);
     if is_over(&new) {
         now.clone_into(&mut new.finished_at);
     }
     let failed = match step {
-        Step::Fail(text) => Verdict::yes("Failed", text.clone()),
-        _ => Verdict::no("NoFailure", ""),
+        Step::Fail(text) => ConditionUpdate::yes("Failed", text.clone()),
+        _ => ConditionUpdate::no("NoFailure", ""),
     };
     new.conditions = vec![
         condition("Complete", &complete, &status.conditions, generation, now),

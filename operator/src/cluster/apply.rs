@@ -6,8 +6,8 @@ use operator_api::names::MANAGER;
 use serde_json::Value;
 
 use super::build::Objects;
+use crate::api_error::{error_message, is_final};
 use crate::applied::Applied;
-use crate::refusal::{is_final, sentence};
 
 /// Result of applying all objects of a cluster.
 #[derive(Debug, Default)]
@@ -50,7 +50,7 @@ pub async fn apply(
     objects: &Objects,
 ) -> kube::Result<Report> {
     let mut report = Report::default();
-    for object in &objects.wanted {
+    for object in &objects.desired {
         let kind = object["kind"].as_str().unwrap_or_default();
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         let api = api(client, namespace, object["apiVersion"].as_str().unwrap_or_default(), kind);
@@ -73,7 +73,7 @@ impl Report {
                 "{kind} {name} exists and does not belong to this cluster; rename one of them or delete it"
             )),
             Err(Problem::Kube(error @ kube::Error::Api(_))) => {
-                let text = format!("Kubernetes refuses {kind} {name}: {}", sentence(&error));
+                let text = format!("Kubernetes refuses {kind} {name}: {}", error_message(&error));
                 if is_final(&error) { self.refused.push(text) } else { self.failed.push(text) }
             }
             Err(Problem::Kube(error)) => return Err(error),

@@ -95,7 +95,7 @@ pub struct ServerPod {
     /// Time since which the pod is ready, in seconds since 1970.
     pub ready_since: Option<i64>,
     /// Time since which the pod is unschedulable, in seconds since 1970.
-    pub homeless_since: Option<i64>,
+    pub unschedulable_since: Option<i64>,
     /// Creation time, in seconds since 1970.
     pub created: i64,
     /// Template revision of the pod.
@@ -171,7 +171,7 @@ pub async fn fetch(client: &Client, ids: &KnownIds, names: &Names, token: &Token
     }
     volumes.sort_by(|left, right| left.name.cmp(&right.name));
     let addresses: Vec<String> = pods.iter().filter_map(|pod| pod.address.clone()).collect();
-    let told = consul::servers(&addresses, token).await;
+    let report = consul::servers(&addresses, token).await;
     Ok(Observed {
         revision: statefulset.as_ref().and_then(|set| set.status.as_ref()?.update_revision.clone()),
         volume_size: statefulset.as_ref().and_then(volume_size),
@@ -182,9 +182,9 @@ pub async fn fetch(client: &Client, ids: &KnownIds, names: &Names, token: &Token
         pods,
         claims: volumes,
         dns_address: dns.and_then(|service| service.spec?.cluster_ip).filter(|address| !address.is_empty()),
-        failure_tolerance: told.as_ref().and_then(|told| told.failure_tolerance),
-        datacenters: told.as_ref().map(|told| told.datacenters.clone()).unwrap_or_default(),
-        raft: told.map(|told| told.raft),
+        failure_tolerance: report.as_ref().and_then(|report| report.failure_tolerance),
+        datacenters: report.as_ref().map(|report| report.datacenters.clone()).unwrap_or_default(),
+        raft: report.map(|report| report.raft),
         namespace_created: home.metadata.creation_timestamp.map(|time| time.0.to_string()).unwrap_or_default(),
     })
 }
@@ -247,7 +247,7 @@ fn server_pod(pod: &Pod) -> ServerPod {
         address: status.pod_ip.filter(|address| !address.is_empty()),
         ready: ready_since.is_some(),
         ready_since,
-        homeless_since: condition("PodScheduled", "False"),
+        unschedulable_since: condition("PodScheduled", "False"),
         created: pod.creation_timestamp().map_or(0, |time| time.0.as_second()),
         revision: pod.labels().get("controller-revision-hash").cloned(),
         terminating: pod.metadata.deletion_timestamp.is_some(),
@@ -258,10 +258,10 @@ fn server_pod(pod: &Pod) -> ServerPod {
 async fn claim(client: &Client, claim: &PersistentVolumeClaim, pods: &[ServerPod]) -> Claim {
     let name = claim.name_any();
     let phase = claim.status.as_ref().and_then(|status| status.phase.clone());
-    let homeless = pods.iter().any(|pod| pod.homeless_since.is_some() && name.ends_with(&pod.name));
+    let unschedulable = pods.iter().any(|pod| pod.unschedulable_since.is_some() && name.ends_with(&pod.name));
     let lost = match claim.annotations().get(SELECTED_NODE) {
         _ if phase.as_deref() == Some("Lost") => true,
-        Some(node) if homeless => is_gone(client, node).await,
+        Some(node) if unschedulable => is_gone(client, node).await,
         _ => false,
     };
     Claim {

@@ -42,14 +42,14 @@ pub fn status(
 ) -> ConsulClusterStatus {
     let spec = &cluster.spec;
     let names = Names::of(cluster);
-    let (memory, scene) = (&plan.memory, StatusInputs { cluster, observed, outcome, memory: &plan.memory });
-    let conditions = scene.conditions(&time_text(now));
+    let (memory, inputs) = (&plan.memory, StatusInputs { cluster, observed, outcome, memory: &plan.memory });
+    let conditions = inputs.conditions(&time_text(now));
     let manual = spec.dns.service.enabled && spec.dns.core_dns.mode == CoreDnsMode::Manual;
     let address = |service: String| format!("{service}.{}.svc:{PORT_HTTP}", names.namespace);
     let old = cluster.status.clone().unwrap_or_default();
     ConsulClusterStatus {
         observed_generation: cluster.metadata.generation.unwrap_or_default(),
-        phase: scene.phase(&conditions).to_owned(),
+        phase: inputs.phase(&conditions).to_owned(),
         leader: observed.leader().map(str::to_owned),
         voters: i32::try_from(observed.voters()).unwrap_or(i32::MAX),
         failure_tolerance: observed.failure_tolerance.and_then(|count| i64::try_from(count).ok()),
@@ -128,7 +128,7 @@ fn servers(observed: &Observed) -> Vec<ServerStatus> {
 }
 
 /// New value of a condition, before it is merged with the previous one: state, reason, message.
-type Verdict = (bool, &'static str, String);
+type ConditionUpdate = (bool, &'static str, String);
 
 /// Inputs of the conditions.
 struct StatusInputs<'a> {
@@ -162,8 +162,8 @@ impl StatusInputs<'_> {
         };
         let patched = ("Patched", "CoreDNS sends the domain to the cluster");
         let dns = optional(&self.outcome.core_dns, patched, "NotPatched");
-        let kept = ("TokensWork", "the agents have tokens");
-        let acl = optional(&self.outcome.acl, kept, "TokensMissing");
+        let retained = ("TokensWork", "the agents have tokens");
+        let acl = optional(&self.outcome.acl, retained, "TokensMissing");
         verdicts.extend(dns.map(|verdict| ("DNSReady", verdict)));
         verdicts.extend(acl.map(|verdict| ("ACLReady", verdict)));
         let on_node = ("OnNode", "services stay registered when the pod of a client agent is replaced");
@@ -202,18 +202,18 @@ impl StatusInputs<'_> {
         verdicts.into_iter().map(|(type_, verdict)| condition(self.cluster, type_, verdict, &old, now)).collect()
     }
 
-    fn available(&self) -> Verdict {
+    fn available(&self) -> ConditionUpdate {
         match self.observed.leader() {
             Some(leader) => (true, "LeaderElected", format!("{leader} leads")),
             None => (false, "NoLeader", "no server knows a leader".to_owned()),
         }
     }
 
-    fn degraded(&self) -> Verdict {
-        let wanted = u64::try_from((self.cluster.spec.server.replicas - 1) / 2).unwrap_or_default();
+    fn degraded(&self) -> ConditionUpdate {
+        let desired = u64::try_from((self.cluster.spec.server.replicas - 1) / 2).unwrap_or_default();
         match self.observed.failure_tolerance {
-            Some(left) if left < wanted => {
-                (true, "LessTolerance", format!("failure tolerance: {left} (with all servers healthy: {wanted})"))
+            Some(left) if left < desired => {
+                (true, "LessTolerance", format!("failure tolerance: {left} (with all servers healthy: {desired})"))
             }
             Some(left) => (false, "AsPlanned", format!("failure tolerance: {left}")),
             None => (!self.cluster.spec.hibernate, "NoLeader", "no server leads".to_owned()),
@@ -221,7 +221,7 @@ impl StatusInputs<'_> {
     }
 
     /// Returns whether the primary datacenter responds. Otherwise this one continues with its replicated data.
-    fn reaches(&self, primary: &str) -> Verdict {
+    fn reaches(&self, primary: &str) -> ConditionUpdate {
         match self.observed.datacenters.iter().find(|one| one.name == primary) {
             Some(one) if one.alive > 0 => {
                 (true, "ServersAnswer", format!("{} servers of {primary} respond", one.alive))
@@ -231,7 +231,7 @@ impl StatusInputs<'_> {
         }
     }
 
-    fn quorum_lost(&self) -> Verdict {
+    fn quorum_lost(&self) -> ConditionUpdate {
         if !is_lost(self.observed, &self.memory.voters, self.memory.size) {
             return (false, "MajorityKnown", "a majority of the servers is available or may recover".to_owned());
         }
@@ -244,7 +244,7 @@ impl StatusInputs<'_> {
         (true, "DataLost", message)
     }
 
-    fn stalled(&self) -> Verdict {
+    fn stalled(&self) -> ConditionUpdate {
         if !self.outcome.problems.is_empty() {
             return (true, "InvalidSpec", self.outcome.problems.join("; "));
         }
@@ -258,7 +258,7 @@ impl StatusInputs<'_> {
         }
     }
 
-    fn ready(&self) -> Verdict {
+    fn ready(&self) -> ConditionUpdate {
         let (spec, observed, outcome) = (&self.cluster.spec, self.observed, self.outcome);
         let replicas = spec.server.replicas;
         let (voters, well) = (observed.voters(), observed.well());
@@ -272,12 +272,12 @@ impl StatusInputs<'_> {
         if !outcome.refused.is_empty() {
             return (false, "Refused", outcome.refused.join("; "));
         }
-        let why = outcome.missing.first().map(|text| format!("; {text}")).unwrap_or_default();
+        let cause = outcome.missing.first().map(|text| format!("; {text}")).unwrap_or_default();
         let Some(leader) = observed.leader() else {
-            return (false, "NoLeader", format!("no leader; {well}/{replicas} servers ready{why}"));
+            return (false, "NoLeader", format!("no leader; {well}/{replicas} servers ready{cause}"));
         };
         if voters < usize::try_from(replicas).unwrap_or_default() || !as_many(well) || self.memory.size != replicas {
-            return (false, "ServersNotReady", format!("{well}/{replicas} servers ready, {voters} voters{why}"));
+            return (false, "ServersNotReady", format!("{well}/{replicas} servers ready, {voters} voters{cause}"));
         }
         if !observed.servers.current || observed.servers.updated != replicas {
             return (false, "ServersOutdated", format!("{}/{replicas} servers updated", observed.servers.updated));
@@ -293,12 +293,12 @@ impl StatusInputs<'_> {
             return (
                 false,
                 "ClientsNotReady",
-                format!("{}/{} client agents ready{why}", clients.ready, clients.desired),
+                format!("{}/{} client agents ready{cause}", clients.ready, clients.desired),
             );
         }
         let mesh = &observed.mesh;
         if spec.mesh.enabled && !(mesh.exists && mesh.current && mesh.desired > 0 && mesh.ready == mesh.desired) {
-            return (false, "MeshNotReady", format!("{}/{} node proxies ready{why}", mesh.ready, mesh.desired));
+            return (false, "MeshNotReady", format!("{}/{} node proxies ready{cause}", mesh.ready, mesh.desired));
         }
         if spec.dns.service.enabled && observed.dns_address.is_none() {
             return (false, "NoDNSAddress", "the DNS Service has no address yet".to_owned());
@@ -334,7 +334,13 @@ impl StatusInputs<'_> {
     }
 }
 
-fn condition(cluster: &ConsulCluster, type_: &str, verdict: Verdict, old: &[Condition], now: &str) -> Condition {
+fn condition(
+    cluster: &ConsulCluster,
+    type_: &str,
+    verdict: ConditionUpdate,
+    old: &[Condition],
+    now: &str,
+) -> Condition {
     let (state, reason, message) = verdict;
     let status = if state { "True" } else { "False" };
     let since = old.iter().find(|condition| condition.type_ == type_ && condition.status == status);

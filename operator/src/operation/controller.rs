@@ -16,11 +16,11 @@ use operator_api::ConsulCluster;
 use operator_api::names::Names;
 use operator_api::operation::{Action, ConsulOperation, OperationStatus, StepDone};
 
-use super::next::{Next, OperationStep, Order, Server, ServerPod, View, next};
+use super::next::{Next, OperationRequest, OperationStep, Server, ServerPod, View, next};
+use crate::api_error::error_message;
 use crate::diagnosis::explain;
-use crate::refusal::sentence;
-use crate::resources::conditions::{Verdict, condition};
-use crate::resources::context::work;
+use crate::resources::conditions::{ConditionUpdate, condition};
+use crate::resources::context::run_controller;
 use crate::resources::{ResourceContext, access};
 
 /// Interval for checking a running operation.
@@ -31,19 +31,19 @@ const TRY_SECONDS_MAX: i64 = 120;
 const STEPS_MAX: usize = 50;
 
 /// Runs the controller until the program is stopped.
-pub async fn run(shell: Arc<ResourceContext>) {
-    let controller = Controller::new(shell.watched::<ConsulOperation>(), watcher::Config::default());
-    work(controller, reconcile, shell).await;
+pub async fn run(resources: Arc<ResourceContext>) {
+    let controller = Controller::new(resources.watched::<ConsulOperation>(), watcher::Config::default());
+    run_controller(controller, reconcile, resources).await;
 }
 
-async fn reconcile(operation: Arc<ConsulOperation>, shell: Arc<ResourceContext>) -> kube::Result<Requeue> {
-    let Some(operation) = shell.fresh(&*operation).await? else { return Ok(Requeue::await_change()) };
+async fn reconcile(operation: Arc<ConsulOperation>, resources: Arc<ResourceContext>) -> kube::Result<Requeue> {
+    let Some(operation) = resources.fresh(&*operation).await? else { return Ok(Requeue::await_change()) };
     if operation.metadata.deletion_timestamp.is_some() {
         return Ok(Requeue::await_change());
     }
     let status = operation.status.clone().unwrap_or_default();
     if !status.finished_at.is_empty() {
-        return expire(&shell, &operation, &status).await;
+        return expire(&resources, &operation, &status).await;
     }
     let now = Timestamp::now();
     let mut new = status.clone();
@@ -52,11 +52,11 @@ async fn reconcile(operation: Arc<ConsulOperation>, shell: Arc<ResourceContext>)
     }
     let started = new.started_at.parse().map_or(now.as_second(), |time: Timestamp| time.as_second());
     let namespace = operation.namespace().unwrap_or_default();
-    let consul = access::connect(&operation.spec.cluster, &shell.client, &namespace).await;
+    let consul = access::connect(&operation.spec.cluster, &resources.client, &namespace).await;
     let seen = match &consul {
         Ok(consul) => {
-            let seen = view(&shell, &operation, consul, now.as_second()).await;
-            seen.unwrap_or_else(|error| Err(format!("Kubernetes refuses: {}", sentence(&error))))
+            let seen = view(&resources, &operation, consul, now.as_second()).await;
+            seen.unwrap_or_else(|error| Err(format!("Kubernetes refuses: {}", error_message(&error))))
         }
         Err(error) => Err(error.to_string()),
     };
@@ -70,7 +70,7 @@ async fn reconcile(operation: Arc<ConsulOperation>, shell: Arc<ResourceContext>)
             let spec = &operation.spec;
             let (leader_before, has_acted) = (&*new.leader_before, !new.steps.is_empty());
             let target = spec.target.as_deref();
-            next(&Order { action: spec.action, target, leader_before, started, has_acted }, view)
+            next(&OperationRequest { action: spec.action, target, leader_before, started, has_acted }, view)
         }
         Err(text) => Next::Wait(text.clone()),
     };
@@ -78,23 +78,23 @@ async fn reconcile(operation: Arc<ConsulOperation>, shell: Arc<ResourceContext>)
         let late = |text: &str| Next::Fail(format!("not completed within {TRY_SECONDS_MAX} s: {text}"));
         step = match &step {
             Next::Wait(text) => late(text),
-            Next::Act(deed) => late(&shown(deed)),
+            Next::Act(next_step) => late(&describe(next_step)),
             Next::Done(_) | Next::Fail(_) => step.clone(),
         };
     }
     note(&mut new, &status, &step, operation.metadata.generation.unwrap_or_default(), &now.to_string());
     if new != status {
-        shell.write_status(&operation, &new).await?;
+        resources.write_status(&operation, &new).await?;
     }
     match (&step, &consul) {
-        (Next::Act(deed), Ok(consul)) => {
-            shell.event(&operation, EventType::Normal, "Step", &shown(deed)).await;
-            if let Err(text) = act(&shell, &operation, consul, deed).await {
-                shell.event(&operation, EventType::Warning, "StepFailed", &text).await;
+        (Next::Act(next_step), Ok(consul)) => {
+            resources.event(&operation, EventType::Normal, "Step", &describe(next_step)).await;
+            if let Err(text) = act(&resources, &operation, consul, next_step).await {
+                resources.event(&operation, EventType::Warning, "StepFailed", &text).await;
             }
         }
-        (Next::Done(text), _) => shell.event(&operation, EventType::Normal, "Succeeded", text).await,
-        (Next::Fail(text), _) => shell.event(&operation, EventType::Warning, "Failed", text).await,
+        (Next::Done(text), _) => resources.event(&operation, EventType::Normal, "Succeeded", text).await,
+        (Next::Fail(text), _) => resources.event(&operation, EventType::Warning, "Failed", text).await,
         _ => {}
     }
     Ok(Requeue::requeue(REQUEUE))
@@ -103,25 +103,25 @@ async fn reconcile(operation: Arc<ConsulOperation>, shell: Arc<ResourceContext>)
 /// Adds a step to the status, before it is executed.
 fn note(new: &mut OperationStatus, old: &OperationStatus, step: &Next, generation: i64, now: &str) {
     let (phase, complete) = match step {
-        Next::Wait(text) => ("Running", Verdict::no("Waiting", text.clone())),
-        Next::Act(deed) => {
-            let what = shown(deed);
+        Next::Wait(text) => ("Running", ConditionUpdate::no("Waiting", text.clone())),
+        Next::Act(action) => {
+            let what = describe(action);
             // Retries are not listed again.
             if new.steps.last().is_none_or(|last| last.what != what) && new.steps.len() < STEPS_MAX {
                 new.steps.push(StepDone { time: now.to_owned(), what: what.clone() });
             }
-            ("Running", Verdict::no("Working", what))
+            ("Running", ConditionUpdate::no("Working", what))
         }
-        Next::Done(text) => ("Succeeded", Verdict::yes("Succeeded", text.clone())),
-        Next::Fail(text) => ("Failed", Verdict::no("Failed", text.clone())),
+        Next::Done(text) => ("Succeeded", ConditionUpdate::yes("Succeeded", text.clone())),
+        Next::Fail(text) => ("Failed", ConditionUpdate::no("Failed", text.clone())),
     };
     phase.clone_into(&mut new.phase);
     if phase != "Running" {
         now.clone_into(&mut new.finished_at);
     }
     let failed = match step {
-        Next::Fail(text) => Verdict::yes("Failed", text.clone()),
-        _ => Verdict::no("NoFailure", ""),
+        Next::Fail(text) => ConditionUpdate::yes("Failed", text.clone()),
+        _ => ConditionUpdate::no("NoFailure", ""),
     };
     new.conditions = vec![
         condition("Complete", &complete, &old.conditions, generation, now),
@@ -129,8 +129,8 @@ fn note(new: &mut OperationStatus, old: &OperationStatus, step: &Next, generatio
     ];
 }
 
-fn shown(deed: &OperationStep) -> String {
-    match deed {
+fn describe(step: &OperationStep) -> String {
+    match step {
         OperationStep::Transfer(None) => "transfer leadership to the best follower".to_owned(),
         OperationStep::Transfer(Some(id)) => format!("transfer leadership to the server {id}"),
         OperationStep::RemovePeer(id) => format!("remove the server {id}"),
@@ -140,18 +140,20 @@ fn shown(deed: &OperationStep) -> String {
 }
 
 async fn act(
-    shell: &ResourceContext,
+    resources: &ResourceContext,
     operation: &ConsulOperation,
     consul: &Client,
-    deed: &OperationStep,
+    step: &OperationStep,
 ) -> Result<(), String> {
-    let told = |error: client::Error| error.to_string();
-    match deed {
-        OperationStep::Transfer(id) => consul.raft_transfer_leader(id.as_deref()).await.map_err(told),
-        OperationStep::RemovePeer(id) => consul.raft_remove_peer(&PeerToRemove::Id(id.clone()), "").await.map_err(told),
-        OperationStep::ForceLeave(node) => consul.force_leave(node, false).await.map_err(told),
+    let to_text = |error: client::Error| error.to_string();
+    match step {
+        OperationStep::Transfer(id) => consul.raft_transfer_leader(id.as_deref()).await.map_err(to_text),
+        OperationStep::RemovePeer(id) => {
+            consul.raft_remove_peer(&PeerToRemove::Id(id.clone()), "").await.map_err(to_text)
+        }
+        OperationStep::ForceLeave(node) => consul.force_leave(node, false).await.map_err(to_text),
         OperationStep::DeletePod(name, uid) => {
-            let pods: Api<Pod> = shell.beside(operation);
+            let pods: Api<Pod> = resources.api_in_namespace_of(operation);
             let exactly = Preconditions { uid: Some(uid.clone()), ..Preconditions::default() };
             let params = DeleteParams { preconditions: Some(exactly), ..DeleteParams::default() };
             match pods.delete(name, &params).await {
@@ -165,20 +167,20 @@ async fn act(
 
 /// Observes the servers, the members and the pods. The inner error is Consul's.
 async fn view(
-    shell: &ResourceContext,
+    resources: &ResourceContext,
     operation: &ConsulOperation,
     consul: &Client,
     now: i64,
 ) -> kube::Result<Result<View, String>> {
     let mut view = View { now, ..View::default() };
     if let Some(name) = &operation.spec.cluster.name {
-        let clusters: Api<ConsulCluster> = shell.beside(operation);
+        let clusters: Api<ConsulCluster> = resources.api_in_namespace_of(operation);
         if let Some(cluster) = clusters.get_opt(name).await? {
             view.replicas = usize::try_from(cluster.spec.server.replicas).unwrap_or_default();
-            let pods: Api<Pod> = shell.beside(operation);
+            let pods: Api<Pod> = resources.api_in_namespace_of(operation);
             let query = ListParams::default().labels(&Names::of(&cluster).server_query());
             for pod in pods.list(&query).await?.items {
-                let problem = explain(&shell.client, &pod).await;
+                let problem = explain(&resources.client, &pod).await;
                 view.pods.push(ServerPod { problem, ..server_pod(&pod) });
             }
         }
@@ -217,7 +219,7 @@ fn server_pod(pod: &Pod) -> ServerPod {
 
 /// Deletes a finished operation when its time to live has expired.
 async fn expire(
-    shell: &ResourceContext,
+    resources: &ResourceContext,
     operation: &ConsulOperation,
     status: &OperationStatus,
 ) -> kube::Result<Requeue> {
@@ -227,7 +229,7 @@ async fn expire(
     if left > 0 {
         return Ok(Requeue::requeue(Duration::from_secs(left.unsigned_abs())));
     }
-    let operations: Api<ConsulOperation> = shell.beside(operation);
+    let operations: Api<ConsulOperation> = resources.api_in_namespace_of(operation);
     match operations.delete(&operation.name_any(), &DeleteParams::default()).await {
         Err(kube::Error::Api(status)) if status.is_not_found() => {}
         other => drop(other?),

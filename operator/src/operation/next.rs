@@ -53,7 +53,7 @@ pub struct View {
 
 /// Requested operation, and its earlier steps.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Order<'a> {
+pub struct OperationRequest<'a> {
     /// The action.
     pub action: Action,
     /// Name of the target.
@@ -93,7 +93,7 @@ pub enum Next {
 }
 
 /// Returns the next step.
-pub fn next(order: &Order<'_>, view: &View) -> Next {
+pub fn next(order: &OperationRequest<'_>, view: &View) -> Next {
     let leader = view.servers.iter().find(|server| server.leader);
     match (order.action, order.target, leader) {
         (Action::ForceLeave, Some(target), _) => force_leave(target, &view.members),
@@ -113,7 +113,7 @@ fn force_leave(target: &str, members: &[(String, String)]) -> Next {
     }
 }
 
-fn transfer(order: &Order<'_>, view: &View, leader: &Server, target: Option<&str>) -> Next {
+fn transfer(order: &OperationRequest<'_>, view: &View, leader: &Server, target: Option<&str>) -> Next {
     let done = || Next::Done(format!("{} leads", leader.node));
     let Some(target) = target else {
         if leader.node != order.leader_before {
@@ -134,7 +134,7 @@ fn transfer(order: &Order<'_>, view: &View, leader: &Server, target: Option<&str
     }
 }
 
-fn remove_peer(order: &Order<'_>, view: &View, leader: &Server, target: &str) -> Next {
+fn remove_peer(order: &OperationRequest<'_>, view: &View, leader: &Server, target: &str) -> Next {
     match view.servers.iter().find(|server| server.node == target || server.id == target) {
         None if order.has_acted => Next::Done(format!("{target} was removed from the Raft configuration")),
         None => Next::Fail(format!("there is no server {target}")),
@@ -145,7 +145,7 @@ fn remove_peer(order: &Order<'_>, view: &View, leader: &Server, target: &str) ->
     }
 }
 
-fn restart(order: &Order<'_>, view: &View, leader: &Server, target: Option<&str>) -> Next {
+fn restart(order: &OperationRequest<'_>, view: &View, leader: &Server, target: Option<&str>) -> Next {
     if let Some(target) = target.filter(|target| view.pods.iter().all(|pod| pod.name != *target)) {
         return if order.has_acted {
             Next::Wait(format!("{target} is restarting"))
@@ -153,13 +153,13 @@ fn restart(order: &Order<'_>, view: &View, leader: &Server, target: Option<&str>
             Next::Fail(format!("there is no server {target}"))
         };
     }
-    let is_asked = |pod: &&ServerPod| target.is_none_or(|target| pod.name == target);
+    let is_requested = |pod: &&ServerPod| target.is_none_or(|target| pod.name == target);
     let is_old = |pod: &&ServerPod| pod.created < order.started;
     let settled =
         |pod: &&ServerPod| !pod.terminating && pod.ready_since.is_some_and(|since| view.now - since >= SETTLED_SECONDS);
-    let sick: Vec<&ServerPod> = view.pods.iter().filter(|pod| !settled(pod)).collect();
-    let mut todo: Vec<&ServerPod> = view.pods.iter().filter(is_asked).filter(is_old).collect();
-    if let [only] = sick[..]
+    let unready: Vec<&ServerPod> = view.pods.iter().filter(|pod| !settled(pod)).collect();
+    let mut todo: Vec<&ServerPod> = view.pods.iter().filter(is_requested).filter(is_old).collect();
+    if let [only] = unready[..]
         && !only.terminating
         && only.ready_since.is_none()
         && todo.contains(&only)
@@ -168,8 +168,8 @@ fn restart(order: &Order<'_>, view: &View, leader: &Server, target: Option<&str>
         // It is not ready, so the restart does not reduce availability.
         return Next::Act(OperationStep::DeletePod(only.name.clone(), only.uid.clone()));
     }
-    if let Some(sick) = sick.first() {
-        return Next::Wait(sick.problem.clone().unwrap_or_else(|| format!("{} is not ready yet", sick.name)));
+    if let Some(unready) = unready.first() {
+        return Next::Wait(unready.problem.clone().unwrap_or_else(|| format!("{} is not ready yet", unready.name)));
     }
     let voters = view.servers.iter().filter(|server| server.voter).count();
     if view.pods.len() != view.replicas || voters != view.replicas {
@@ -210,8 +210,8 @@ mod tests {
         }
     }
 
-    fn order(action: Action, target: Option<&str>) -> Order<'_> {
-        Order { action, target, leader_before: "s0", started: 100, has_acted: false }
+    fn order(action: Action, target: Option<&str>) -> OperationRequest<'_> {
+        OperationRequest { action, target, leader_before: "s0", started: 100, has_acted: false }
     }
 
     #[test]
@@ -265,8 +265,8 @@ mod tests {
             let order = order(Action::Restart, None);
             let mut deleted = Vec::new();
             let mut back = std::collections::BTreeMap::new();
-            for pass in 0..1000 {
-                view.now = 200 + pass;
+            for reconcile_once in 0..1000 {
+                view.now = 200 + reconcile_once;
                 let ready: Vec<usize> = back.iter().filter(|(_, at)| **at <= view.now).map(|(n, _)| *n).collect();
                 for number in ready {
                     back.remove(&number);
@@ -277,7 +277,7 @@ mod tests {
                         let number = view.pods.iter().position(|pod| pod.uid == uid).expect("a pod that is there");
                         prop_assert!(back.is_empty(), "{name} was stopped while another was away");
                         let pod = &mut view.pods[number];
-                        *pod = ServerPod { uid: format!("{name}.{pass}"), created: view.now, ready_since: None, ..pod.clone() };
+                        *pod = ServerPod { uid: format!("{name}.{reconcile_once}"), created: view.now, ready_since: None, ..pod.clone() };
                         back.insert(number, view.now + returns[deleted.len() % returns.len()]);
                         deleted.push(number);
                     }

@@ -10,7 +10,7 @@ use super::objects::{Access, DesiredState, ObjectLocation};
 use super::secrets::{Input, Prerequisite};
 
 /// Returns the common fields of roles and tokens in Consul's API.
-fn rights(description: &str, policies: &[String], services: &[ServiceIdentity], nodes: &[NodeIdentity]) -> Value {
+fn acl_fields(description: &str, policies: &[String], services: &[ServiceIdentity], nodes: &[NodeIdentity]) -> Value {
     let service = |it: &ServiceIdentity| match it.datacenters.as_slice() {
         [] => json!({"ServiceName": it.service_name}),
         some => json!({"ServiceName": it.service_name, "Datacenters": some}),
@@ -31,7 +31,7 @@ fn links(names: &[String]) -> Value {
 impl DesiredObject for ConsulACLPolicy {
     common_parts!();
 
-    fn wanted(&self, _: &Input) -> Result<DesiredState, String> {
+    fn desired(&self, _: &Input) -> Result<DesiredState, String> {
         let spec = &self.spec;
         let name = spec.name.clone().unwrap_or_else(|| self.name_any());
         let body = json!({
@@ -47,10 +47,10 @@ impl DesiredObject for ConsulACLPolicy {
 impl DesiredObject for ConsulACLRole {
     common_parts!();
 
-    fn wanted(&self, _: &Input) -> Result<DesiredState, String> {
+    fn desired(&self, _: &Input) -> Result<DesiredState, String> {
         let spec = &self.spec;
         let name = spec.name.clone().unwrap_or_else(|| self.name_any());
-        let mut body = rights(&spec.description, &spec.policies, &spec.service_identities, &spec.node_identities);
+        let mut body = acl_fields(&spec.description, &spec.policies, &spec.service_identities, &spec.node_identities);
         body["Name"] = json!(name);
         Ok(DesiredState::document(ObjectLocation::Access(Access::Role, name), body))
     }
@@ -63,12 +63,12 @@ impl DesiredObject for ConsulACLToken {
         Prerequisite::Pair(self.spec.secret_name.clone().unwrap_or_else(|| self.name_any()))
     }
 
-    fn wanted(&self, input: &Input) -> Result<DesiredState, String> {
+    fn desired(&self, input: &Input) -> Result<DesiredState, String> {
         let spec = &self.spec;
         let Input::Pair { accessor, secret } = input else {
             return Err("the IDs of the token are missing".to_owned());
         };
-        let mut body = rights(&spec.description, &spec.policies, &spec.service_identities, &spec.node_identities);
+        let mut body = acl_fields(&spec.description, &spec.policies, &spec.service_identities, &spec.node_identities);
         body["AccessorID"] = json!(accessor);
         body["SecretID"] = json!(secret);
         body["Roles"] = links(&spec.roles);

@@ -4,7 +4,7 @@ use operator_api::Condition;
 
 /// New value of a condition, before it is merged with the previous one.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Verdict {
+pub struct ConditionUpdate {
     /// The condition is true.
     pub state: bool,
     /// Reason, as one word.
@@ -13,7 +13,7 @@ pub struct Verdict {
     pub message: String,
 }
 
-impl Verdict {
+impl ConditionUpdate {
     /// Returns a true condition.
     pub fn yes(reason: &'static str, message: impl Into<String>) -> Self {
         Self { state: true, reason, message: message.into() }
@@ -26,7 +26,7 @@ impl Verdict {
 }
 
 /// Returns the condition to write. Its time is that of the last change of its state.
-pub fn condition(type_: &str, verdict: &Verdict, old: &[Condition], generation: i64, now: &str) -> Condition {
+pub fn condition(type_: &str, verdict: &ConditionUpdate, old: &[Condition], generation: i64, now: &str) -> Condition {
     let status = if verdict.state { "True" } else { "False" };
     let since = old.iter().find(|condition| condition.type_ == type_ && condition.status == status);
     Condition {
@@ -45,10 +45,10 @@ mod tests {
 
     #[test]
     fn the_time_is_that_of_the_last_change() {
-        let first = condition("Ready", &Verdict::no("Unreachable", "a"), &[], 1, "t1");
-        let second = condition("Ready", &Verdict::no("Refused", "b"), std::slice::from_ref(&first), 2, "t2");
+        let first = condition("Ready", &ConditionUpdate::no("Unreachable", "a"), &[], 1, "t1");
+        let second = condition("Ready", &ConditionUpdate::no("Refused", "b"), std::slice::from_ref(&first), 2, "t2");
         assert_eq!((&*second.last_transition_time, &*second.reason), ("t1", "Refused"));
-        let third = condition("Ready", &Verdict::yes("Synced", "c"), &[second], 2, "t3");
+        let third = condition("Ready", &ConditionUpdate::yes("Synced", "c"), &[second], 2, "t3");
         assert_eq!((&*third.last_transition_time, &*third.status), ("t3", "True"));
     }
 }

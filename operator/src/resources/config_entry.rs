@@ -10,7 +10,7 @@ use super::secrets::Input;
 impl DesiredObject for ConsulConfigEntry {
     common_parts!();
 
-    fn wanted(&self, _: &Input) -> Result<DesiredState, String> {
+    fn desired(&self, _: &Input) -> Result<DesiredState, String> {
         let spec = &self.spec;
         let mut body = spec.entry.0.clone();
         for (field, value) in [("Kind", &spec.kind), ("Name", &spec.name)] {
@@ -19,7 +19,7 @@ impl DesiredObject for ConsulConfigEntry {
             }
             body.insert(field.to_owned(), value.as_str().into());
         }
-        let place = ObjectLocation::Entry { kind: spec.kind.clone(), name: spec.name.clone() };
-        Ok(DesiredState::document(place, Value::Object(body)))
+        let location = ObjectLocation::Entry { kind: spec.kind.clone(), name: spec.name.clone() };
+        Ok(DesiredState::document(location, Value::Object(body)))
     }
 }

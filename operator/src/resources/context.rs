@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::applied::Applied;
-use crate::{finalizers, stop};
+use crate::{finalizers, shutdown};
 
 /// Retry interval after a failure.
 pub const REQUEUE_FAILED: Duration = Duration::from_secs(3);
@@ -57,8 +57,11 @@ impl<K> NamespacedResource for K where
 
 /// Runs a controller until the program is stopped. Reconciliations in progress are completed first. Failed ones are
 /// retried.
-pub async fn work<K, C, E, F>(controller: Controller<K>, pass: fn(Arc<K>, Arc<C>) -> F, context: Arc<C>)
-where
+pub async fn run_controller<K, C, E, F>(
+    controller: Controller<K>,
+    reconcile_once: fn(Arc<K>, Arc<C>) -> F,
+    context: Arc<C>,
+) where
     K: NamespacedResource,
     C: Send + Sync + 'static,
     E: Error + Send + 'static,
@@ -70,7 +73,7 @@ where
         Requeue::requeue(REQUEUE_FAILED)
     };
     let objects = controller.store();
-    let results = controller.graceful_shutdown_on(stop::told()).run(pass, on_error, context);
+    let results = controller.graceful_shutdown_on(shutdown::requested()).run(reconcile_once, on_error, context);
     let passes = results.for_each(|result| async move {
         if let Err(error) = result {
             tracing::debug!("{error}");
@@ -78,14 +81,14 @@ where
     });
     tokio::select! {
         () = passes => {}
-        () = told_too_early(objects) => {}
+        () = stopped_before_start(objects) => {}
     }
 }
 
 /// Completes if the program is stopped before the controller has its initial list of objects. The controller would
 /// still wait for the list, although no reconciliation is in progress.
-async fn told_too_early<K: NamespacedResource>(objects: Store<K>) {
-    stop::told().await;
+async fn stopped_before_start<K: NamespacedResource>(objects: Store<K>) {
+    shutdown::requested().await;
     if objects.wait_until_ready().now_or_never().is_some() {
         std::future::pending::<()>().await;
     }
@@ -129,7 +132,7 @@ impl ResourceContext {
     }
 
     /// Returns the API for objects in the same namespace as `object`.
-    pub fn beside<K: NamespacedResource, T>(&self, object: &K) -> Api<T>
+    pub fn api_in_namespace_of<K: NamespacedResource, T>(&self, object: &K) -> Api<T>
     where
         T: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
     {
@@ -142,7 +145,7 @@ impl ResourceContext {
     /// # Errors
     /// Returns the API server's error.
     pub async fn fresh<K: NamespacedResource>(&self, object: &K) -> kube::Result<Option<K>> {
-        let api: Api<K> = self.beside(object);
+        let api: Api<K> = self.api_in_namespace_of(object);
         api.get_opt(&object.name_any()).await
     }
 
@@ -158,7 +161,7 @@ impl ResourceContext {
             "status": status,
         });
         let params = PatchParams::apply(MANAGER).force();
-        let api: Api<K> = self.beside(object);
+        let api: Api<K> = self.api_in_namespace_of(object);
         missing_is_fine(api.patch_status(&object.name_any(), &params, &Patch::Apply(patch)).await)
     }
 
@@ -173,7 +176,7 @@ impl ResourceContext {
         finalizer: &str,
         held: bool,
     ) -> kube::Result<()> {
-        let api: Api<K> = self.beside(object);
+        let api: Api<K> = self.api_in_namespace_of(object);
         let change = |all: &mut Vec<String>| {
             if held && !all.iter().any(|it| it == finalizer) {
                 all.push(finalizer.to_owned());
@@ -193,7 +196,7 @@ impl ResourceContext {
             return true;
         }
         let Some(name) = &cluster.name else { return false };
-        let clusters: Api<ConsulCluster> = self.beside(object);
+        let clusters: Api<ConsulCluster> = self.api_in_namespace_of(object);
         clusters.get_opt(name).await.is_ok_and(|found| found.is_none_or(|it| it.metadata.deletion_timestamp.is_some()))
     }
 

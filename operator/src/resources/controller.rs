@@ -13,10 +13,10 @@ use operator_api::{DeclaredStatus, Deletion};
 use thiserror::Error;
 
 use super::access::{AccessError, connect};
-use super::conditions::{Verdict, condition};
-use super::context::{REQUEUE_FAILED, ResourceContext, deleted_since, work};
+use super::conditions::{ConditionUpdate, condition};
+use super::context::{REQUEUE_FAILED, ResourceContext, deleted_since, run_controller};
 use super::desired::{Decision, DesiredObject, decide};
-use super::objects::{self, DesiredState, Live};
+use super::objects::{self, DesiredState, LiveObject};
 use super::secrets::{Input, Prerequisite, PrerequisiteError, resolve};
 
 /// Finalizer that keeps an object until it is deleted in Consul.
@@ -41,7 +41,7 @@ enum SyncError {
 }
 
 impl SyncError {
-    fn verdict(&self) -> Verdict {
+    fn verdict(&self) -> ConditionUpdate {
         let reason = match self {
             Self::Spec(_) => "InvalidSpec",
             Self::Prerequisite(_) => "MissingInput",
@@ -49,73 +49,73 @@ impl SyncError {
             Self::Access(_) | Self::Consul(_) => "Unreachable",
             Self::Kube(_) => "KubernetesAPI",
         };
-        Verdict::no(reason, self.to_string())
+        ConditionUpdate::no(reason, self.to_string())
     }
 }
 
 /// Runs the controller for one kind until the program is stopped.
-pub(super) async fn run<K: DesiredObject>(shell: Arc<ResourceContext>) {
-    let controller = Controller::new(shell.watched::<K>(), watcher::Config::default());
-    work(controller, reconcile::<K>, shell).await;
+pub(super) async fn run<K: DesiredObject>(resources: Arc<ResourceContext>) {
+    let controller = Controller::new(resources.watched::<K>(), watcher::Config::default());
+    run_controller(controller, reconcile::<K>, resources).await;
 }
 
-async fn reconcile<K: DesiredObject>(object: Arc<K>, shell: Arc<ResourceContext>) -> kube::Result<Requeue> {
-    let Some(object) = shell.fresh(&*object).await? else { return Ok(Requeue::await_change()) };
+async fn reconcile<K: DesiredObject>(object: Arc<K>, resources: Arc<ResourceContext>) -> kube::Result<Requeue> {
+    let Some(object) = resources.fresh(&*object).await? else { return Ok(Requeue::await_change()) };
     if let Some(since) = deleted_since(&object) {
-        return finalize(&shell, &object, since).await;
+        return finalize(&resources, &object, since).await;
     }
     // The finalizer is set before the first write to Consul, so that a deletion cannot leave the object behind.
-    shell.set_finalizer(&object, FINALIZER, object.care().deletion == Deletion::Delete).await?;
+    resources.set_finalizer(&object, FINALIZER, object.sync_options().deletion == Deletion::Delete).await?;
     let old = object.status().cloned().unwrap_or_default();
     let mut new = old.clone();
-    let outcome = synchronize(&shell, &object, &mut new).await;
+    let outcome = synchronize(&resources, &object, &mut new).await;
     let verdict = outcome.as_ref().map_or_else(SyncError::verdict, Clone::clone);
     let generation = object.meta().generation.unwrap_or_default();
     let now = Timestamp::now().to_string();
     new.conditions = vec![condition("Ready", &verdict, &old.conditions, generation, &now)];
     if new != old {
-        shell.write_status(&object, &new).await?;
+        resources.write_status(&object, &new).await?;
     }
     let repeats = old.conditions.iter().any(|it| it.reason == verdict.reason && it.message == verdict.message);
     if !verdict.state && !repeats {
-        shell.event(&object, EventType::Warning, verdict.reason, &verdict.message).await;
+        resources.event(&object, EventType::Warning, verdict.reason, &verdict.message).await;
     }
-    let settled = Duration::from_secs(object.care().repair_seconds.into());
+    let settled = Duration::from_secs(object.sync_options().repair_seconds.into());
     Ok(Requeue::requeue(if outcome.is_ok() { settled } else { REQUEUE_FAILED }))
 }
 
 /// Compares the object with Consul and writes it at most once.
 async fn synchronize<K: DesiredObject>(
-    shell: &ResourceContext,
+    resources: &ResourceContext,
     object: &K,
     status: &mut DeclaredStatus,
-) -> Result<Verdict, SyncError> {
-    let input = resolve(shell, object, object.need()).await?;
-    let wanted = object.wanted(&input).map_err(SyncError::Spec)?;
-    let consul = connect(object.cluster(), &shell.client, &object.namespace().unwrap_or_default()).await?;
-    let mut live = objects::read(&consul, &wanted.place).await?;
+) -> Result<ConditionUpdate, SyncError> {
+    let input = resolve(resources, object, object.need()).await?;
+    let desired = object.desired(&input).map_err(SyncError::Spec)?;
+    let consul = connect(object.cluster(), &resources.client, &object.namespace().unwrap_or_default()).await?;
+    let mut live = objects::read(&consul, &desired.location).await?;
     let generation = object.meta().generation.unwrap_or_default();
-    let decision = decide(&wanted, live.as_ref(), status, generation, object.care());
+    let decision = decide(&desired, live.as_ref(), status, generation, object.sync_options());
     match decision {
         Decision::Refuse => {
             let text = "Consul has another object with this name; set spec.care.takeOver to replace it";
-            return Ok(Verdict::no("Exists", text));
+            return Ok(ConditionUpdate::no("Exists", text));
         }
         Decision::Nothing | Decision::Adopt => {}
         Decision::Create | Decision::Update | Decision::Repair => {
-            objects::write(&consul, &wanted, live.as_ref()).await?;
-            live = objects::read(&consul, &wanted.place).await?;
+            objects::write(&consul, &desired, live.as_ref()).await?;
+            live = objects::read(&consul, &desired.location).await?;
         }
     }
     if decision == Decision::Repair {
         let note = "restored the object after it was changed or deleted in Consul";
-        shell.event(object, EventType::Normal, "Repaired", note).await;
+        resources.event(object, EventType::Normal, "Repaired", note).await;
     }
     note(status, live.as_ref(), generation);
-    Ok(Verdict::yes("Synced", "Consul has it as declared"))
+    Ok(ConditionUpdate::yes("Synced", "Consul has it as declared"))
 }
 
-fn note(status: &mut DeclaredStatus, live: Option<&Live>, generation: i64) {
+fn note(status: &mut DeclaredStatus, live: Option<&LiveObject>, generation: i64) {
     status.observed_generation = generation;
     status.id = live.map(|live| live.id.clone()).unwrap_or_default();
     status.modify_index = live.map_or(0, |live| live.index);
@@ -124,7 +124,7 @@ fn note(status: &mut DeclaredStatus, live: Option<&Live>, generation: i64) {
 /// Deletes the object in Consul. Gives up after [`CLEAN_UP_MAX`], so that an unreachable Consul does not block the
 /// deletion.
 async fn finalize<K: DesiredObject>(
-    shell: &ResourceContext,
+    resources: &ResourceContext,
     object: &K,
     since: SignedDuration,
 ) -> kube::Result<Requeue> {
@@ -132,21 +132,21 @@ async fn finalize<K: DesiredObject>(
     let is_ours = object.status().is_some_and(|status| status.modify_index > 0);
     if is_held
         && is_ours
-        && object.care().deletion == Deletion::Delete
-        && let Err(error) = remove(shell, object).await
+        && object.sync_options().deletion == Deletion::Delete
+        && let Err(error) = remove(resources, object).await
     {
-        if since < CLEAN_UP_MAX && !shell.is_ending(object, object.cluster()).await {
+        if since < CLEAN_UP_MAX && !resources.is_ending(object, object.cluster()).await {
             tracing::info!(kind = %K::kind(&()), name = object.name_any(), "not deleted in Consul yet: {error}");
             return Ok(Requeue::requeue(REQUEUE_FAILED));
         }
         let note = format!("could not delete the object in Consul: {error}");
-        shell.event(object, EventType::Warning, "LeftBehind", &note).await;
+        resources.event(object, EventType::Warning, "LeftBehind", &note).await;
     }
-    shell.set_finalizer(object, FINALIZER, false).await?;
+    resources.set_finalizer(object, FINALIZER, false).await?;
     Ok(Requeue::await_change())
 }
 
-async fn remove<K: DesiredObject>(shell: &ResourceContext, object: &K) -> Result<(), SyncError> {
+async fn remove<K: DesiredObject>(resources: &ResourceContext, object: &K) -> Result<(), SyncError> {
     // Only the location is needed: nothing is written or created.
     let id = object.status().map(|status| status.id.clone()).unwrap_or_default();
     let input = match object.need() {
@@ -154,10 +154,10 @@ async fn remove<K: DesiredObject>(shell: &ResourceContext, object: &K) -> Result
         Prerequisite::Value(_) => Input::Value(Vec::new()),
         Prerequisite::Pair(_) => Input::Pair { accessor: id, secret: String::new() },
     };
-    let DesiredState { place, .. } = object.wanted(&input).map_err(SyncError::Spec)?;
-    let consul = connect(object.cluster(), &shell.client, &object.namespace().unwrap_or_default()).await?;
-    match objects::read(&consul, &place).await? {
-        Some(live) => Ok(objects::remove(&consul, &place, &live).await?),
+    let DesiredState { location, .. } = object.desired(&input).map_err(SyncError::Spec)?;
+    let consul = connect(object.cluster(), &resources.client, &object.namespace().unwrap_or_default()).await?;
+    match objects::read(&consul, &location).await? {
+        Some(live) => Ok(objects::remove(&consul, &location, &live).await?),
         None => Ok(()),
     }
 }

@@ -3,7 +3,7 @@
 use operator_api::{ClusterRef, DeclaredStatus, SyncOptions};
 
 use super::context::NamespacedResource;
-use super::objects::{DesiredState, Live};
+use super::objects::{DesiredState, LiveObject};
 use super::secrets::{Input, Prerequisite};
 
 /// A Kubernetes object that declares an object of Consul.
@@ -11,7 +11,7 @@ pub trait DesiredObject: NamespacedResource {
     /// Returns the reference to the cluster.
     fn cluster(&self) -> &ClusterRef;
     /// Returns the synchronization options.
-    fn care(&self) -> &SyncOptions;
+    fn sync_options(&self) -> &SyncOptions;
     /// Returns the previous status.
     fn status(&self) -> Option<&DeclaredStatus>;
     /// Returns the Kubernetes object to read first.
@@ -19,7 +19,7 @@ pub trait DesiredObject: NamespacedResource {
         Prerequisite::Nothing
     }
     /// Returns the requested object in Consul, or an error if the spec is invalid.
-    fn wanted(&self, input: &Input) -> Result<DesiredState, String>;
+    fn desired(&self, input: &Input) -> Result<DesiredState, String>;
 }
 
 /// Implements the common methods of [`DesiredObject`].
@@ -29,8 +29,8 @@ macro_rules! common_parts {
             &self.spec.cluster
         }
 
-        fn care(&self) -> &operator_api::SyncOptions {
-            &self.spec.care
+        fn sync_options(&self) -> &operator_api::SyncOptions {
+            &self.spec.sync_options
         }
 
         fn status(&self) -> Option<&operator_api::DeclaredStatus> {
@@ -60,22 +60,22 @@ pub enum Decision {
 
 /// Returns the next action, from the wanted object, the one in Consul and the last write.
 pub fn decide(
-    wanted: &DesiredState,
-    live: Option<&Live>,
+    desired: &DesiredState,
+    live: Option<&LiveObject>,
     status: &DeclaredStatus,
     generation: i64,
-    care: &SyncOptions,
+    sync_options: &SyncOptions,
 ) -> Decision {
     let is_ours = status.modify_index > 0;
     let Some(live) = live else { return if is_ours { Decision::Repair } else { Decision::Create } };
-    let is_same = wanted.fits(live);
+    let is_same = desired.fits(live);
     match (is_ours, is_same) {
         (false, true) => Decision::Adopt,
-        (false, false) if care.take_over => Decision::Update,
+        (false, false) if sync_options.take_over => Decision::Update,
         (false, false) => Decision::Refuse,
         // An unchanged index proves that the object was not written, even if Consul normalized its fields.
         (true, _) if live.index == status.modify_index && status.observed_generation == generation => {
-            if wanted.is_exact() && !is_same { Decision::Update } else { Decision::Nothing }
+            if desired.is_exact() && !is_same { Decision::Update } else { Decision::Nothing }
         }
         (true, _) if status.observed_generation != generation => Decision::Update,
         (true, true) => Decision::Adopt,
@@ -94,8 +94,8 @@ mod tests {
         DesiredState::value("a", value.as_bytes().to_vec(), 0)
     }
 
-    fn live(value: &str, index: u64) -> Live {
-        Live { id: String::new(), index, body: key(value).body }
+    fn live(value: &str, index: u64) -> LiveObject {
+        LiveObject { id: String::new(), index, body: key(value).body }
     }
 
     fn status(index: u64, generation: i64) -> DeclaredStatus {
@@ -104,8 +104,10 @@ mod tests {
 
     #[test]
     fn each_case_has_the_expected_next_step() {
-        let care = SyncOptions::default();
-        let decided = |live: Option<Live>, status: DeclaredStatus| decide(&key("x"), live.as_ref(), &status, 2, &care);
+        let sync_options = SyncOptions::default();
+        let decided = |live: Option<LiveObject>, status: DeclaredStatus| {
+            decide(&key("x"), live.as_ref(), &status, 2, &sync_options)
+        };
         assert_eq!(decided(None, status(0, 0)), Decision::Create);
         assert_eq!(decided(None, status(5, 2)), Decision::Repair);
         assert_eq!(decided(Some(live("x", 5)), status(0, 0)), Decision::Adopt);
@@ -129,9 +131,9 @@ mod tests {
             seen in 1_i64..3,
             take_over: bool,
         ) {
-            let care = SyncOptions { take_over, ..SyncOptions::default() };
+            let sync_options = SyncOptions { take_over, ..SyncOptions::default() };
             let before = there.map(|(value, index)| live(&value, index));
-            let decision = decide(&key("x"), before.as_ref(), &status(last, seen), 2, &care);
+            let decision = decide(&key("x"), before.as_ref(), &status(last, seen), 2, &sync_options);
             if last == 0 && !take_over && before.as_ref().is_some_and(|live| live.body != key("x").body) {
                 prop_assert_eq!(decision, Decision::Refuse);
             }
@@ -140,7 +142,7 @@ mod tests {
                 (Decision::Nothing | Decision::Adopt, Some(before)) => before,
                 _ => live("x", 9),
             };
-            let next = decide(&key("x"), Some(&after), &status(after.index, 2), 2, &care);
+            let next = decide(&key("x"), Some(&after), &status(after.index, 2), 2, &sync_options);
             prop_assert_eq!(next, Decision::Nothing);
         }
     }
@@ -148,10 +150,10 @@ mod tests {
     #[test]
     fn normalized_fields_are_not_treated_as_drift() {
         let body = serde_json::json!({"Kind": "service-defaults", "Name": "web", "protocol": "http"});
-        let wanted =
+        let desired =
             DesiredState::document(ObjectLocation::Entry { kind: "service-defaults".into(), name: "web".into() }, body);
         let stored = serde_json::json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http"});
-        let live = Live { id: String::new(), index: 7, body: super::super::objects::Body::Document(stored) };
-        assert_eq!(decide(&wanted, Some(&live), &status(7, 1), 1, &SyncOptions::default()), Decision::Nothing);
+        let live = LiveObject { id: String::new(), index: 7, body: super::super::objects::Body::Document(stored) };
+        assert_eq!(decide(&desired, Some(&live), &status(7, 1), 1, &SyncOptions::default()), Decision::Nothing);
     }
 }

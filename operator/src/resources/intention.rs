@@ -12,9 +12,9 @@ use super::secrets::Input;
 impl DesiredObject for ConsulIntention {
     common_parts!();
 
-    fn wanted(&self, _: &Input) -> Result<DesiredState, String> {
+    fn desired(&self, _: &Input) -> Result<DesiredState, String> {
         let spec = &self.spec;
-        let place = ObjectLocation::Intention { source: spec.source.clone(), destination: spec.destination.clone() };
+        let location = ObjectLocation::Intention { source: spec.source.clone(), destination: spec.destination.clone() };
         let permissions: Vec<Json> = spec.permissions.iter().map(Permission::document).collect();
         let permissions = (!permissions.is_empty()).then_some(permissions);
         let body = json!({
@@ -26,6 +26,6 @@ impl DesiredObject for ConsulIntention {
             "DryRun": spec.dry_run,
             "Description": spec.description,
         });
-        Ok(DesiredState::document(place, body))
+        Ok(DesiredState::document(location, body))
     }
 }

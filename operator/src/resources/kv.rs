@@ -13,7 +13,7 @@ impl DesiredObject for ConsulKV {
         self.spec.value_from.clone().map_or(Prerequisite::Nothing, Prerequisite::Value)
     }
 
-    fn wanted(&self, input: &Input) -> Result<DesiredState, String> {
+    fn desired(&self, input: &Input) -> Result<DesiredState, String> {
         let value = match input {
             Input::Value(bytes) => bytes.clone(),
             _ => self.spec.value.clone().unwrap_or_default().into_bytes(),

@@ -21,13 +21,13 @@ use std::sync::Arc;
 pub use context::ResourceContext;
 
 /// Runs the controllers of declared objects until the program is stopped.
-pub async fn run(shell: Arc<ResourceContext>) {
+pub async fn run(resources: Arc<ResourceContext>) {
     tokio::join!(
-        controller::run::<operator_api::ConsulKV>(Arc::clone(&shell)),
-        controller::run::<operator_api::ConsulACLPolicy>(Arc::clone(&shell)),
-        controller::run::<operator_api::ConsulACLRole>(Arc::clone(&shell)),
-        controller::run::<operator_api::ConsulACLToken>(Arc::clone(&shell)),
-        controller::run::<operator_api::ConsulConfigEntry>(Arc::clone(&shell)),
-        controller::run::<operator_api::ConsulIntention>(shell),
+        controller::run::<operator_api::ConsulKV>(Arc::clone(&resources)),
+        controller::run::<operator_api::ConsulACLPolicy>(Arc::clone(&resources)),
+        controller::run::<operator_api::ConsulACLRole>(Arc::clone(&resources)),
+        controller::run::<operator_api::ConsulACLToken>(Arc::clone(&resources)),
+        controller::run::<operator_api::ConsulConfigEntry>(Arc::clone(&resources)),
+        controller::run::<operator_api::ConsulIntention>(resources),
     );
 }

@@ -65,14 +65,14 @@ pub enum Body {
 #[derive(Clone, Debug, PartialEq)]
 pub struct DesiredState {
     /// Location of the object.
-    pub place: ObjectLocation,
+    pub location: ObjectLocation,
     /// Requested content.
     pub body: Body,
 }
 
 /// Current state of an object in Consul.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Live {
+pub struct LiveObject {
     /// Consul's ID; empty if the location identifies the object.
     pub id: String,
     /// Index of the last change.
@@ -84,12 +84,12 @@ pub struct Live {
 impl DesiredState {
     /// Returns a key with its value.
     pub fn value(key: &str, value: Vec<u8>, flags: u64) -> Self {
-        Self { place: ObjectLocation::Key(key.to_owned()), body: Body::Value(value, flags) }
+        Self { location: ObjectLocation::Key(key.to_owned()), body: Body::Value(value, flags) }
     }
 
     /// Returns an object with a JSON document.
-    pub fn document(place: ObjectLocation, body: Json) -> Self {
-        Self { place, body: Body::Document(body) }
+    pub fn document(location: ObjectLocation, body: Json) -> Self {
+        Self { location, body: Body::Document(body) }
     }
 
     /// Reports whether Consul returns the content unchanged, so that any difference is relevant.
@@ -98,24 +98,24 @@ impl DesiredState {
     }
 
     /// Reports whether the object in Consul has the requested content. Consul may add fields.
-    pub fn fits(&self, live: &Live) -> bool {
+    pub fn fits(&self, live: &LiveObject) -> bool {
         match (&self.body, &live.body) {
-            (Body::Document(wanted), Body::Document(live)) => contains(live, wanted),
-            (wanted, live) => wanted == live,
+            (Body::Document(desired), Body::Document(live)) => contains(live, desired),
+            (desired, live) => desired == live,
         }
     }
 }
 
-fn contains(live: &Json, wanted: &Json) -> bool {
-    match (live, wanted) {
-        (Json::Object(live), Json::Object(wanted)) => wanted.iter().all(|(key, value)| {
+fn contains(live: &Json, desired: &Json) -> bool {
+    match (live, desired) {
+        (Json::Object(live), Json::Object(desired)) => desired.iter().all(|(key, value)| {
             let is_empty = [json!(null), json!(""), json!([]), json!({}), json!(false)].contains(value);
             live.get(key).map_or(is_empty, |live| contains(live, value) || is_empty && live.is_null())
         }),
-        (Json::Array(live), Json::Array(wanted)) => {
-            live.len() == wanted.len() && live.iter().zip(wanted).all(|(live, wanted)| contains(live, wanted))
+        (Json::Array(live), Json::Array(desired)) => {
+            live.len() == desired.len() && live.iter().zip(desired).all(|(live, desired)| contains(live, desired))
         }
-        (live, wanted) => live == wanted,
+        (live, desired) => live == desired,
     }
 }
 
@@ -123,12 +123,12 @@ fn contains(live: &Json, wanted: &Json) -> bool {
 ///
 /// # Errors
 /// Fails when Consul does not respond or refuses the request.
-pub async fn read(consul: &Client, place: &ObjectLocation) -> Result<Option<Live>, Error> {
+pub async fn read(consul: &Client, location: &ObjectLocation) -> Result<Option<LiveObject>, Error> {
     let options = QueryOptions::default();
-    let found = match place {
+    let found = match location {
         ObjectLocation::Key(key) => {
             let entry = consul.kv_get(&Key::new(key), &options).await?.rows;
-            return Ok(entry.map(|entry| Live {
+            return Ok(entry.map(|entry| LiveObject {
                 id: String::new(),
                 index: entry.modify_index,
                 body: Body::Value(entry.value.0.to_vec(), entry.flags),
@@ -151,7 +151,11 @@ pub async fn read(consul: &Client, place: &ObjectLocation) -> Result<Option<Live
         return Ok(None);
     }
     let id = ["AccessorID", "ID"].iter().find_map(|field| document[*field].as_str()).unwrap_or_default().to_owned();
-    Ok(Some(Live { id, index: document["ModifyIndex"].as_u64().unwrap_or_default(), body: Body::Document(document) }))
+    Ok(Some(LiveObject {
+        id,
+        index: document["ModifyIndex"].as_u64().unwrap_or_default(),
+        body: Body::Document(document),
+    }))
 }
 
 /// Reports whether the error means that the object does not exist. Consul 1.8 returns status 403 with a message for
@@ -174,9 +178,9 @@ async fn is_known(consul: &Client, error: &Error) -> bool {
 ///
 /// # Errors
 /// Fails when Consul does not respond or refuses the request.
-pub async fn write(consul: &Client, wanted: &DesiredState, live: Option<&Live>) -> Result<(), Error> {
+pub async fn write(consul: &Client, desired: &DesiredState, live: Option<&LiveObject>) -> Result<(), Error> {
     let id = live.map(|live| live.id.as_str()).filter(|id| !id.is_empty());
-    match (&wanted.place, &wanted.body) {
+    match (&desired.location, &desired.body) {
         (ObjectLocation::Key(key), Body::Value(value, flags)) => {
             let options = PutOptions { flags: *flags, ..PutOptions::default() };
             consul.kv_put(&Key::new(key), value.clone(), &options).await.map(drop)
@@ -203,8 +207,8 @@ pub async fn write(consul: &Client, wanted: &DesiredState, live: Option<&Live>) 
 ///
 /// # Errors
 /// Fails when Consul does not respond or refuses the request.
-pub async fn remove(consul: &Client, place: &ObjectLocation, live: &Live) -> Result<(), Error> {
-    let removed = match place {
+pub async fn remove(consul: &Client, location: &ObjectLocation, live: &LiveObject) -> Result<(), Error> {
+    let removed = match location {
         // Deletes only the version that was read, so that a newer value is kept.
         ObjectLocation::Key(key) => consul.kv_delete(&Key::new(key), Some(live.index), "").await.map(drop),
         ObjectLocation::Access(kind, _) => consul.acl_delete(&[kind.word(), &live.id], "").await,
@@ -228,12 +232,12 @@ mod tests {
 
     #[test]
     fn fields_that_consul_adds_are_no_difference() {
-        let place = ObjectLocation::Access(Access::Role, "r".to_owned());
-        let wanted =
-            DesiredState::document(place, json!({"Name": "r", "Description": "", "Policies": [{"Name": "p"}]}));
-        let live = |body| Live { id: "1".to_owned(), index: 1, body: Body::Document(body) };
-        assert!(wanted.fits(&live(json!({"ID": "1", "Name": "r", "Policies": [{"ID": "2", "Name": "p"}]}))));
-        assert!(!wanted.fits(&live(json!({"Name": "r", "Policies": [{"Name": "q"}]}))));
-        assert!(!wanted.fits(&live(json!({"Name": "r", "Policies": []}))));
+        let location = ObjectLocation::Access(Access::Role, "r".to_owned());
+        let desired =
+            DesiredState::document(location, json!({"Name": "r", "Description": "", "Policies": [{"Name": "p"}]}));
+        let live = |body| LiveObject { id: "1".to_owned(), index: 1, body: Body::Document(body) };
+        assert!(desired.fits(&live(json!({"ID": "1", "Name": "r", "Policies": [{"ID": "2", "Name": "p"}]}))));
+        assert!(!desired.fits(&live(json!({"Name": "r", "Policies": [{"Name": "q"}]}))));
+        assert!(!desired.fits(&live(json!({"Name": "r", "Policies": []}))));
     }
 }

@@ -64,36 +64,36 @@ pub enum PrerequisiteError {
 /// # Errors
 /// See [`PrerequisiteError`].
 pub async fn resolve<K: NamespacedResource>(
-    shell: &ResourceContext,
+    resources: &ResourceContext,
     object: &K,
     need: Prerequisite,
 ) -> Result<Input, PrerequisiteError> {
     match need {
         Prerequisite::Nothing => Ok(Input::Nothing),
         Prerequisite::Value(ValueFrom { secret: Some(SecretKey { name, key }), .. }) => {
-            let api: Api<Secret> = shell.beside(object);
+            let api: Api<Secret> = resources.api_in_namespace_of(object);
             let found = api.get_opt(&name).await?.and_then(|secret| secret.data?.remove(&key));
             found.map(|bytes| Input::Value(bytes.0)).ok_or(PrerequisiteError::Missing("Secret", name, key))
         }
         Prerequisite::Value(ValueFrom { config_map: Some(SecretKey { name, key }), .. }) => {
-            let api: Api<ConfigMap> = shell.beside(object);
+            let api: Api<ConfigMap> = resources.api_in_namespace_of(object);
             let mut map = api.get_opt(&name).await?.unwrap_or_default();
             let text = map.data.as_mut().and_then(|data| data.remove(&key)).map(String::into_bytes);
             let bytes = text.or_else(|| Some(map.binary_data?.remove(&key)?.0));
             bytes.map(Input::Value).ok_or(PrerequisiteError::Missing("ConfigMap", name, key))
         }
         Prerequisite::Value(ValueFrom { .. }) => Ok(Input::Value(Vec::new())),
-        Prerequisite::Pair(name) => pair(shell, object, &name).await,
+        Prerequisite::Pair(name) => pair(resources, object, &name).await,
     }
 }
 
 /// Returns the IDs of a token. They are stored before Consul gets them, so that no failure in between can lose a token.
 async fn pair<K: NamespacedResource>(
-    shell: &ResourceContext,
+    resources: &ResourceContext,
     object: &K,
     name: &str,
 ) -> Result<Input, PrerequisiteError> {
-    let api: Api<Secret> = shell.beside(object);
+    let api: Api<Secret> = resources.api_in_namespace_of(object);
     if let Some(secret) = api.get_opt(name).await? {
         let uid = object.uid().unwrap_or_default();
         if !secret.owner_references().iter().any(|owner| owner.uid == uid) {

@@ -30,9 +30,9 @@ pub async fn ensure(client: &Client, agent: &Token, anonymous: Anonymous) -> Res
     let policies: Vec<Json> = token["Policies"].as_array().cloned().unwrap_or_default();
     let (ours, mut others): (Vec<Json>, Vec<Json>) =
         policies.into_iter().partition(|policy| policy["Name"] == READ_POLICY.0);
-    let wanted = anonymous == Anonymous::CatalogRead;
-    if ours.is_empty() == wanted {
-        if wanted {
+    let desired = anonymous == Anonymous::CatalogRead;
+    if ours.is_empty() == desired {
+        if desired {
             others.push(json!({"Name": READ_POLICY.0}));
         }
         token["Policies"] = Json::Array(others);
@@ -104,7 +104,7 @@ async fn policy(client: &Client, (name, rules): (&str, &str)) -> Result<(), Erro
 /// Returns the servers' error.
 pub async fn read(client: &Client, below: &[&str]) -> Result<Option<Json>, Error> {
     match client.acl_read(below, &[], &QueryOptions::default()).await {
-        Ok(answer) => Ok(Some(answer).filter(|answer| !answer.is_null())),
+        Ok(response) => Ok(Some(response).filter(|response| !response.is_null())),
         Err(Error::Status { status, body }) if status == 404 || body.contains("not found") => Ok(None),
         Err(error) => Err(error),
     }

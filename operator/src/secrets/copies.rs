@@ -17,14 +17,14 @@ impl SecretCopies {
     /// Stores the content of a Secret.
     pub fn put(&self, cluster: &str, name: &str, data: &Data) {
         let mut copies = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = (cluster.to_owned(), name.to_owned());
-        if copies.get(&place) == Some(data) {
+        let location = (cluster.to_owned(), name.to_owned());
+        if copies.get(&location) == Some(data) {
             return;
         }
         if copies.len() >= COPIES_MAX {
             copies.clear();
         }
-        copies.insert(place, data.clone());
+        copies.insert(location, data.clone());
     }
 
     /// Returns the last known content of a Secret.

@@ -139,8 +139,8 @@ mod tests {
         match change {
             KeyChange::Install if !ring.iter().any(|own| own == key) => ring.push(key.to_owned()),
             KeyChange::Use => {
-                let place = ring.iter().position(|own| own == key).expect("only a known key is used");
-                ring.swap(0, place);
+                let position = ring.iter().position(|own| own == key).expect("only a known key is used");
+                ring.swap(0, position);
             }
             KeyChange::Remove => {
                 assert_ne!(ring[0], key, "a used key is removed");

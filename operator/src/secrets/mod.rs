@@ -7,7 +7,7 @@ pub mod acl;
 pub mod authority;
 pub mod copies;
 pub mod gossip;
-mod in_use;
+mod recovery;
 pub mod shared;
 
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ use thiserror::Error;
 use self::authority::{CertificateAuthority, Leaf, Subject, new_authority};
 use self::copies::SecretCopies;
 use self::gossip::Keys;
-use self::in_use::InUse;
+use self::recovery::InUse;
 use crate::cluster::plan::{time_seconds, time_text};
 use crate::cluster::request::{Act, Request};
 use crate::connect::{TOKEN_KEY, connect};
@@ -92,7 +92,7 @@ impl SecretError {
 
 /// Keys and tokens for building the objects.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Material {
+pub struct SecretValues {
     /// Gossip keys, if gossip is encrypted.
     pub gossip: Option<Keys>,
     /// Management token; empty if ACLs are disabled.
@@ -105,7 +105,7 @@ pub struct Material {
 #[derive(Clone, Debug, Default)]
 pub struct StoredSecrets {
     /// Inputs for building the objects.
-    pub material: Material,
+    pub material: SecretValues,
     /// Gossip key to switch to, if any.
     pub new_key: Option<String>,
     /// Expiration time of the first certificate, in seconds since 1970.
@@ -155,21 +155,21 @@ impl<'a> Store<'a> {
         request: Option<&Request>,
         now: i64,
     ) -> Result<StoredSecrets, SecretError> {
-        let mut kept = StoredSecrets::default();
+        let mut stored = StoredSecrets::default();
         let settings = self.fetch(&self.names.settings_secret("server")).await?;
         let in_use = InUse::of(&settings.unwrap_or_default());
         if cluster.spec.gossip.encrypted {
-            self.ensure_gossip_key(cluster, request, in_use.gossip.as_deref(), now, &mut kept).await?;
+            self.ensure_gossip_key(cluster, request, in_use.gossip.as_deref(), now, &mut stored).await?;
         }
         if cluster.spec.acl.enabled {
             let follows = cluster.spec.federation.follows();
-            kept.material.management = self.management(in_use.management.filter(|_| !follows)).await?;
-            kept.material.agent = self.token(&self.names.agent_token(), in_use.agent).await?;
+            stored.material.management = self.management(in_use.management.filter(|_| !follows)).await?;
+            stored.material.agent = self.token(&self.names.agent_token(), in_use.agent).await?;
         }
         if cluster.spec.tls.mode == TlsMode::OperatorManaged {
-            self.ensure_certificates(cluster, request, now, &mut kept).await?;
+            self.ensure_certificates(cluster, request, now, &mut stored).await?;
         }
-        Ok(kept)
+        Ok(stored)
     }
 
     async fn ensure_gossip_key(
@@ -178,9 +178,9 @@ impl<'a> Store<'a> {
         request: Option<&Request>,
         in_use: Option<&str>,
         now: i64,
-        kept: &mut StoredSecrets,
+        stored: &mut StoredSecrets,
     ) -> Result<(), SecretError> {
-        let wanted = match &cluster.spec.gossip.secret_ref {
+        let desired = match &cluster.spec.gossip.secret_ref {
             Some(from) => Some(self.key_of_user(&from.name, &from.key).await?),
             None => None,
         };
@@ -188,29 +188,29 @@ impl<'a> Store<'a> {
             // Only the primary datacenter rotates the key.
             let name = self.names.gossip_secret();
             let keys = self.read(&name).await?.as_ref().and_then(Keys::of);
-            kept.material.gossip = Some(keys.ok_or(SecretError::NotCopied { name })?);
+            stored.material.gossip = Some(keys.ok_or(SecretError::NotCopied { name })?);
             return Ok(());
         }
-        let keys = self.gossip_keys(wanted.as_deref(), in_use, now).await?;
+        let keys = self.gossip_keys(desired.as_deref(), in_use, now).await?;
         let request = request.filter(|request| request.act == Act::RotateGossipKey {});
-        let is_asked = request.is_some_and(|request| request.id != keys.by);
+        let is_requested = request.is_some_and(|request| request.id != keys.by);
         let interval = cluster.spec.gossip.rotation_interval.as_ref().map(Span::seconds);
         let is_due = interval.is_some_and(|span| now - time_seconds(&keys.since) >= span);
-        kept.new_key = match wanted {
-            Some(wanted) => (wanted != keys.primary).then_some(wanted),
-            None => (is_asked || is_due).then(gossip::new_key),
+        stored.new_key = match desired {
+            Some(desired) => (desired != keys.primary).then_some(desired),
+            None => (is_requested || is_due).then(gossip::new_key),
         };
-        kept.is_fulfilled |= request.is_some() && !is_asked && keys.others().is_empty();
-        kept.material.gossip = Some(keys);
+        stored.is_fulfilled |= request.is_some() && !is_requested && keys.others().is_empty();
+        stored.material.gossip = Some(keys);
         Ok(())
     }
 
     /// Returns the current gossip keys, or creates them.
-    async fn gossip_keys(&self, wanted: Option<&str>, in_use: Option<&str>, now: i64) -> Result<Keys, SecretError> {
+    async fn gossip_keys(&self, desired: Option<&str>, in_use: Option<&str>, now: i64) -> Result<Keys, SecretError> {
         let name = self.names.gossip_secret();
         let found = self.read(&name).await?.as_ref().and_then(Keys::of);
         let Some(mut keys) = gossip::reconciled(found.clone(), in_use) else {
-            let primary = wanted.map_or_else(gossip::new_key, str::to_owned);
+            let primary = desired.map_or_else(gossip::new_key, str::to_owned);
             let first = Keys { primary, since: time_text(now), ..Keys::default() };
             return self.read_or_make(&name, Keys::of, || Ok(first.data())).await;
         };
@@ -266,7 +266,7 @@ impl<'a> Store<'a> {
         cluster: &ConsulCluster,
         request: Option<&Request>,
         now: i64,
-        kept: &mut StoredSecrets,
+        stored: &mut StoredSecrets,
     ) -> Result<(), SecretError> {
         let tls = &cluster.spec.tls;
         let name = format!("{} {}", self.names.cluster, cluster.spec.datacenter);
@@ -285,7 +285,7 @@ impl<'a> Store<'a> {
             self.write(&secret, &next.data()).await?;
             authority = next;
         }
-        kept.is_fulfilled |= renew.is_some() && !authority.is_changing();
+        stored.is_fulfilled |= renew.is_some() && !authority.is_changing();
         let mut expires = authority.current.expires;
         for (component, old) in [("server", server), ("client", self.leaf("client").await?)] {
             let subject = subject(self.names, cluster, component);
@@ -296,7 +296,7 @@ impl<'a> Store<'a> {
             }
             expires = expires.min(next.or(old).map_or(expires, |leaf| leaf.pair.expires));
         }
-        kept.expires = Some(expires);
+        stored.expires = Some(expires);
         Ok(())
     }
 

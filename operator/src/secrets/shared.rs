@@ -33,7 +33,7 @@ pub async fn take_over(client: &Client, own: &Store<'_>, cluster: &ConsulCluster
             None => None,
         };
         match original {
-            Some(original) if copy.as_ref().is_some_and(|copy| is_made_anew(copy, &original)) => {
+            Some(original) if copy.as_ref().is_some_and(|copy| is_recreated(copy, &original)) => {
                 let reason = format!(
                     "the primary datacenter was recreated with another CA, which the agents here do not trust: recreate this cluster with deletionPolicy Delete, or restore the Secret {ours} there"
                 );
@@ -49,7 +49,7 @@ pub async fn take_over(client: &Client, own: &Store<'_>, cluster: &ConsulCluster
 
 /// Reports whether a CA does not succeed the previous one, so that the agents do not trust it. False for all other
 /// Secrets.
-fn is_made_anew(old: &Data, new: &Data) -> bool {
+fn is_recreated(old: &Data, new: &Data) -> bool {
     let (old, new) = (CertificateAuthority::of(old), CertificateAuthority::of(new));
     old.zip(new).is_some_and(|(old, new)| !new.trusted().contains(&old.current.certificate))
 }
@@ -122,10 +122,10 @@ mod tests {
         let first = CertificateAuthority::new("one", life, 0).expect("an authority");
         let second = first.next("one", life, Some("r"), 180, 1).expect("an authority").expect("a successor");
         let other = CertificateAuthority::new("one", life, 0).expect("an authority");
-        assert!(!is_made_anew(&first.data(), &second.data()));
-        assert!(is_made_anew(&first.data(), &other.data()));
+        assert!(!is_recreated(&first.data(), &second.data()));
+        assert!(is_recreated(&first.data(), &other.data()));
         let (old, new) = (Data::from([("key".into(), "a".into())]), Data::from([("key".into(), "b".into())]));
-        assert!(!is_made_anew(&old, &new), "a gossip key tells nothing");
+        assert!(!is_recreated(&old, &new), "a gossip key tells nothing");
     }
 
     #[test]

@@ -14,7 +14,7 @@ use kube::runtime::controller::{Action as Requeue, Config};
 use kube::runtime::events::EventType;
 use kube::runtime::{Controller, watcher};
 use kube::{Resource as _, ResourceExt};
-use kubernetes_catalog::services::wanted;
+use kubernetes_catalog::services::desired;
 use kubernetes_catalog::{Instances, Step, deregistration, plan, present, registration};
 use model::CheckServiceNode;
 use operator_api::catalog_sync::{ConsulCatalogSync, SyncStatus};
@@ -27,8 +27,8 @@ use super::watches::Watches;
 use crate::applied::Applied;
 use crate::resources::ResourceContext;
 use crate::resources::access::{self, AccessError};
-use crate::resources::conditions::{Verdict, condition};
-use crate::resources::context::{REQUEUE_FAILED, deleted_since, work};
+use crate::resources::conditions::{ConditionUpdate, condition};
+use crate::resources::context::{REQUEUE_FAILED, deleted_since, run_controller};
 
 /// Finalizer that keeps a sync until its instances are removed from Consul's catalog.
 const FINALIZER: &str = "concord.dev/in-catalog";
@@ -43,7 +43,7 @@ const QUESTIONS_MAX: usize = 16;
 /// Maximum number of skipped services in the status.
 const SKIPPED_MAX: usize = 20;
 /// Number of characters of the cluster's UID in the name of its catalog node.
-const UID_SHOWN: usize = 8;
+const UID_PREFIX_LENGTH: usize = 8;
 
 /// Error of a reconciliation.
 #[derive(Debug, Error)]
@@ -61,41 +61,41 @@ enum SyncError {
 }
 
 struct Context {
-    shell: Arc<ResourceContext>,
+    resources: Arc<ResourceContext>,
     watches: Watches,
 }
 
 /// Runs the controller until the program is stopped.
-pub async fn run(shell: Arc<ResourceContext>) {
-    let (watches, woken) = Watches::new(Arc::clone(&shell));
+pub async fn run(resources: Arc<ResourceContext>) {
+    let (watches, woken) = Watches::new(Arc::clone(&resources));
     let woken = futures::stream::unfold(woken, |mut woken| async { woken.recv().await.map(|word| (word, woken)) });
-    let controller = Controller::new(shell.watched::<ConsulCatalogSync>(), watcher::Config::default())
+    let controller = Controller::new(resources.watched::<ConsulCatalogSync>(), watcher::Config::default())
         .with_config(Config::default().debounce(DEBOUNCE))
         .reconcile_all_on(woken);
-    work(controller, reconcile, Arc::new(Context { shell, watches })).await;
+    run_controller(controller, reconcile, Arc::new(Context { resources, watches })).await;
 }
 
 async fn reconcile(sync: Arc<ConsulCatalogSync>, context: Arc<Context>) -> kube::Result<Requeue> {
-    let shell = &context.shell;
-    let Some(sync) = shell.fresh(&*sync).await? else { return Ok(Requeue::await_change()) };
+    let resources = &context.resources;
+    let Some(sync) = resources.fresh(&*sync).await? else { return Ok(Requeue::await_change()) };
     if let Some(since) = deleted_since(&sync) {
         return finalize(&context, &sync, since).await;
     }
-    shell.set_finalizer(&sync, FINALIZER, true).await?;
+    resources.set_finalizer(&sync, FINALIZER, true).await?;
     let old = sync.status.clone().unwrap_or_default();
     let mut new = SyncStatus { skipped: Vec::new(), ..old.clone() };
     let outcome = synchronize(&context, &sync, &mut new).await;
     let verdict = match &outcome {
-        Ok(()) => Verdict::yes("Synced", "both sides are synchronized"),
-        Err(error) => Verdict::no("Incomplete", error.to_string()),
+        Ok(()) => ConditionUpdate::yes("Synced", "both sides are synchronized"),
+        Err(error) => ConditionUpdate::no("Incomplete", error.to_string()),
     };
     let generation = sync.metadata.generation.unwrap_or_default();
     new.conditions = vec![condition("Ready", &verdict, &old.conditions, generation, &Timestamp::now().to_string())];
     if new != old {
-        shell.write_status(&sync, &new).await?;
+        resources.write_status(&sync, &new).await?;
     }
     if !verdict.state && old.conditions.iter().all(|it| it.message != verdict.message) {
-        shell.event(&sync, EventType::Warning, verdict.reason, &verdict.message).await;
+        resources.event(&sync, EventType::Warning, verdict.reason, &verdict.message).await;
     }
     Ok(Requeue::requeue(if outcome.is_ok() { REQUEUE_SETTLED } else { REQUEUE_FAILED }))
 }
@@ -103,16 +103,16 @@ async fn reconcile(sync: Arc<ConsulCatalogSync>, context: Arc<Context>) -> kube:
 /// Synchronizes both directions once.
 async fn synchronize(context: &Context, sync: &ConsulCatalogSync, status: &mut SyncStatus) -> Result<(), SyncError> {
     let namespace = sync.namespace().unwrap_or_default();
-    let consul = access::connect(&sync.spec.cluster, &context.shell.client, &namespace).await?;
+    let consul = access::connect(&sync.spec.cluster, &context.resources.client, &namespace).await?;
     context.watches.watch_consul(&sync.uid().unwrap_or_default(), &consul);
     let catalog = consul.services(&QueryOptions::default()).await?.rows;
     if !catalog.contains_key(SERVERS) {
         return Err(SyncError::NoWholeCatalog);
     }
-    let (node, owner) = identity(&context.shell, sync).await?;
+    let (node, owner) = identity(&context.resources, sync).await?;
     let instances = if sync.spec.to_consul.enabled {
         let list = context.watches.full_list().await.ok_or(SyncError::NoFullList)?;
-        wanted(&list, &sync.spec.to_consul, &namespace, &owner)
+        desired(&list, &sync.spec.to_consul, &namespace, &owner)
     } else {
         Instances::new()
     };
@@ -120,9 +120,9 @@ async fn synchronize(context: &Context, sync: &ConsulCatalogSync, status: &mut S
     status.instances = u32::try_from(instances.len()).unwrap_or(u32::MAX);
     status.skipped.extend(others.into_iter().map(|id| format!("{id}: registered by another client")));
     let names = chosen(catalog.keys(), &sync.spec.to_kubernetes);
-    let made = read_services(&consul, &names, sync, status).await?;
-    status.services = u32::try_from(made.len()).unwrap_or(u32::MAX);
-    ensure_services(&context.shell, sync, &made, status).await?;
+    let created = read_services(&consul, &names, sync, status).await?;
+    status.services = u32::try_from(created.len()).unwrap_or(u32::MAX);
+    ensure_services(&context.resources, sync, &created, status).await?;
     status.skipped.sort();
     status.skipped.truncate(SKIPPED_MAX);
     Ok(())
@@ -130,21 +130,21 @@ async fn synchronize(context: &Context, sync: &ConsulCatalogSync, status: &mut S
 
 /// Returns the name of the catalog node for this Kubernetes cluster, and the owner mark of the sync's instances. Both
 /// survive the deletion of the resource, so that a recreated sync recognizes its instances.
-async fn identity(shell: &ResourceContext, sync: &ConsulCatalogSync) -> kube::Result<(String, String)> {
-    let namespaces: Api<Namespace> = Api::all(shell.client.clone());
-    let home = shell.namespace.as_deref().unwrap_or("kube-system");
+async fn identity(resources: &ResourceContext, sync: &ConsulCatalogSync) -> kube::Result<(String, String)> {
+    let namespaces: Api<Namespace> = Api::all(resources.client.clone());
+    let home = resources.namespace.as_deref().unwrap_or("kube-system");
     let uid = namespaces.get(home).await?.uid().unwrap_or_default();
-    let short: String = uid.chars().take(UID_SHOWN).collect();
+    let short: String = uid.chars().take(UID_PREFIX_LENGTH).collect();
     let owner = format!("{uid}/{}/{}", sync.namespace().unwrap_or_default(), sync.name_any());
     Ok((format!("kubernetes-{short}"), owner))
 }
 
 /// Registers and deregisters the sync's instances on the node. Returns the IDs of wanted instances that others have
 /// already registered.
-async fn register(consul: &Client, node: &str, owner: &str, wanted: &Instances) -> Result<Vec<String>, client::Error> {
+async fn register(consul: &Client, node: &str, owner: &str, desired: &Instances) -> Result<Vec<String>, client::Error> {
     let registered = read_instances(consul, node, owner).await?;
-    change_instances(consul, node, wanted, &registered).await?;
-    Ok(wanted.keys().filter(|id| registered.1.contains(*id)).cloned().collect())
+    change_instances(consul, node, desired, &registered).await?;
+    Ok(desired.keys().filter(|id| registered.1.contains(*id)).cloned().collect())
 }
 
 /// Returns the instances of an owner on the node, and the IDs of other instances there.
@@ -170,10 +170,10 @@ pub async fn read_instances(
 pub async fn change_instances(
     consul: &Client,
     node: &str,
-    wanted: &Instances,
+    desired: &Instances,
     (ours, others): &(Instances, BTreeSet<String>),
 ) -> Result<(), client::Error> {
-    for step in plan(wanted, ours, others) {
+    for step in plan(desired, ours, others) {
         match step {
             Step::Register(id, instance) => consul.catalog_register(&registration(node, &id, &instance)).await?,
             Step::Deregister(id) => consul.catalog_deregister(&deregistration(node, &id)).await?,
@@ -190,16 +190,16 @@ async fn read_services(
     sync: &ConsulCatalogSync,
     status: &mut SyncStatus,
 ) -> Result<Vec<ServiceObjects>, client::Error> {
-    let ask = |name: String| async move {
+    let send_request = |name: String| async move {
         let rows = consul.health_service(&name, None, false, &QueryOptions::default()).await?.rows;
         Ok::<(String, Vec<CheckServiceNode>), client::Error>((name, rows))
     };
-    let mut answers = futures::stream::iter(names.iter().cloned().map(ask)).buffered(QUESTIONS_MAX);
+    let mut responses = futures::stream::iter(names.iter().cloned().map(send_request)).buffered(QUESTIONS_MAX);
     let mut all = Vec::new();
-    while let Some(answer) = answers.next().await {
-        let (name, rows) = answer?;
+    while let Some(response) = responses.next().await {
+        let (name, rows) = response?;
         match objects(&name, &rows, &sync.spec.to_kubernetes, &sync.name_any()) {
-            Ok(made) => all.extend(made),
+            Ok(created) => all.extend(created),
             Err(reason) => status.skipped.push(reason),
         }
     }
@@ -208,36 +208,36 @@ async fn read_services(
 
 /// Applies the Services and EndpointSlices, and deletes those that are no longer wanted.
 async fn ensure_services(
-    shell: &ResourceContext,
+    resources: &ResourceContext,
     sync: &ConsulCatalogSync,
-    made: &[ServiceObjects],
+    created: &[ServiceObjects],
     status: &mut SyncStatus,
 ) -> kube::Result<()> {
-    let services: Api<Service> = shell.beside(sync);
-    let slices: Api<EndpointSlice> = shell.beside(sync);
+    let services: Api<Service> = resources.api_in_namespace_of(sync);
+    let slices: Api<EndpointSlice> = resources.api_in_namespace_of(sync);
     let query = ListParams::default().labels(&format!("{SYNC}={}", sync.name_any()));
     let (own_services, own_slices) = tokio::try_join!(services.list(&query), slices.list(&query))?;
-    let mut kept = BTreeSet::new();
-    for ServiceObjects { service, slices: parts } in made {
+    let mut retained = BTreeSet::new();
+    for ServiceObjects { service, slices: parts } in created {
         let name = text(service);
         let live = own_services.items.iter().find(|it| it.name_any() == name);
         if live.is_none() && services.get_opt(&name).await?.is_some() {
             status.skipped.push(format!("{name}: a Service with this name already exists"));
             continue;
         }
-        ensure(&services, &shell.applied, sync, service, live).await?;
+        ensure(&services, &resources.applied, sync, service, live).await?;
         for slice in parts {
             let live = own_slices.items.iter().find(|it| it.name_any() == text(slice));
-            ensure(&slices, &shell.applied, sync, slice, live).await?;
-            kept.insert(text(slice));
+            ensure(&slices, &resources.applied, sync, slice, live).await?;
+            retained.insert(text(slice));
         }
-        kept.insert(name);
+        retained.insert(name);
     }
     // EndpointSlices are deleted first: a Service without endpoints rejects connections immediately.
-    for slice in own_slices.items.iter().filter(|slice| !kept.contains(&slice.name_any())) {
+    for slice in own_slices.items.iter().filter(|slice| !retained.contains(&slice.name_any())) {
         delete(&slices, &slice.name_any()).await?;
     }
-    for service in own_services.items.iter().filter(|service| !kept.contains(&service.name_any())) {
+    for service in own_services.items.iter().filter(|service| !retained.contains(&service.name_any())) {
         delete(&services, &service.name_any()).await?;
     }
     Ok(())
@@ -252,20 +252,20 @@ async fn ensure<K>(
     api: &Api<K>,
     applied: &Applied,
     sync: &ConsulCatalogSync,
-    wanted: &Value,
+    desired: &Value,
     live: Option<&K>,
 ) -> kube::Result<()>
 where
     K: serde::Serialize + serde::de::DeserializeOwned + Clone + std::fmt::Debug,
 {
-    let mut wanted = wanted.clone();
-    wanted["metadata"]["ownerReferences"] = serde_json::json!([sync.controller_owner_ref(&())]);
-    if live.is_some_and(|live| applied.is_current(&wanted, live)) {
+    let mut desired = desired.clone();
+    desired["metadata"]["ownerReferences"] = serde_json::json!([sync.controller_owner_ref(&())]);
+    if live.is_some_and(|live| applied.is_current(&desired, live)) {
         return Ok(());
     }
     let params = PatchParams::apply(MANAGER).force();
-    let returned = api.patch(&text(&wanted), &params, &Patch::Apply(&wanted)).await?;
-    applied.note(&wanted, &returned);
+    let returned = api.patch(&text(&desired), &params, &Patch::Apply(&desired)).await?;
+    applied.note(&desired, &returned);
     Ok(())
 }
 
@@ -282,22 +282,22 @@ where
 /// Removes the sync's instances from the catalog. Kubernetes deletes the objects that the sync owns. Gives up after
 /// [`CLEAN_UP_MAX`].
 async fn finalize(context: &Context, sync: &ConsulCatalogSync, since: SignedDuration) -> kube::Result<Requeue> {
-    let shell = &context.shell;
+    let resources = &context.resources;
     if sync.finalizers().iter().any(|it| it == FINALIZER) {
-        let (node, owner) = identity(shell, sync).await?;
+        let (node, owner) = identity(resources, sync).await?;
         let removed = async {
             let consul =
-                access::connect(&sync.spec.cluster, &shell.client, &sync.namespace().unwrap_or_default()).await?;
+                access::connect(&sync.spec.cluster, &resources.client, &sync.namespace().unwrap_or_default()).await?;
             register(&consul, &node, &owner, &Instances::new()).await.map_err(SyncError::from)
         };
         if let Err(error) = removed.await {
-            if since < CLEAN_UP_MAX && !shell.is_ending(sync, &sync.spec.cluster).await {
+            if since < CLEAN_UP_MAX && !resources.is_ending(sync, &sync.spec.cluster).await {
                 return Ok(Requeue::requeue(REQUEUE_FAILED));
             }
             let note = format!("could not remove its instances from Consul: {error}");
-            shell.event(sync, EventType::Warning, "LeftBehind", &note).await;
+            resources.event(sync, EventType::Warning, "LeftBehind", &note).await;
         }
-        shell.set_finalizer(sync, FINALIZER, false).await?;
+        resources.set_finalizer(sync, FINALIZER, false).await?;
     }
     context.watches.forget(&sync.uid().unwrap_or_default());
     Ok(Requeue::await_change())

@@ -41,7 +41,7 @@ struct Lists {
 
 /// Watches of Kubernetes and Consul. They start when a sync needs them.
 pub(crate) struct Watches {
-    shell: Arc<ResourceContext>,
+    resources: Arc<ResourceContext>,
     wake: mpsc::Sender<()>,
     lists: Mutex<Option<Arc<Lists>>>,
     catalogs: Mutex<HashMap<String, (Client, Task)>>,
@@ -49,10 +49,10 @@ pub(crate) struct Watches {
 
 impl Watches {
     /// Creates inactive watches. The receiver is notified after each change.
-    pub(crate) fn new(shell: Arc<ResourceContext>) -> (Self, mpsc::Receiver<()>) {
+    pub(crate) fn new(resources: Arc<ResourceContext>) -> (Self, mpsc::Receiver<()>) {
         // One pending notification is enough, because it triggers a complete comparison.
         let (wake, woken) = mpsc::channel(1);
-        (Self { shell, wake, lists: Mutex::default(), catalogs: Mutex::default() }, woken)
+        (Self { resources, wake, lists: Mutex::default(), catalogs: Mutex::default() }, woken)
     }
 
     /// Returns the sender of notifications, for further watches.
@@ -66,7 +66,7 @@ impl Watches {
             self.lists
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
-                .get_or_insert_with(|| Arc::new(start_lists(&self.shell, &self.wake))),
+                .get_or_insert_with(|| Arc::new(start_lists(&self.resources, &self.wake))),
         );
         let ready =
             async { lists.services.wait_until_ready().await.is_ok() && lists.slices.wait_until_ready().await.is_ok() };
@@ -94,12 +94,12 @@ impl Watches {
     }
 }
 
-fn start_lists(shell: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {
+fn start_lists(resources: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {
     let (services, service_writer) = reflector::store();
     let (slices, slice_writer) = reflector::store();
     let all = watcher::Config::default;
-    let service_events = watcher(shell.watched::<Service>(), all()).default_backoff().reflect(service_writer);
-    let slice_events = watcher(shell.watched::<EndpointSlice>(), all()).default_backoff().reflect(slice_writer);
+    let service_events = watcher(resources.watched::<Service>(), all()).default_backoff().reflect(service_writer);
+    let slice_events = watcher(resources.watched::<EndpointSlice>(), all()).default_backoff().reflect(slice_writer);
     let wake = wake.clone();
     let task = tokio::spawn(async move {
         let changes = futures::stream::select(service_events.map_ok(drop), slice_events.map_ok(drop));
@@ -124,8 +124,8 @@ async fn follow(consul: Client, wake: mpsc::Sender<()>) {
     loop {
         let (after, since) = (QueryOptions::blocking(catalog, WAIT), QueryOptions::blocking(health, WAIT));
         tokio::select! {
-            answer = consul.services(&after) => catalog = index(answer),
-            answer = consul.health_state("any", &since) => health = index(answer),
+            response = consul.services(&after) => catalog = index(response),
+            response = consul.health_state("any", &since) => health = index(response),
         }
         if wake.send(()).await.is_err() {
             return;
@@ -135,6 +135,6 @@ async fn follow(consul: Client, wake: mpsc::Sender<()>) {
 }
 
 /// Returns the index for the next blocking query; 0, which does not block, after a failure.
-fn index<T>(answer: Result<client::Answer<T>, Error>) -> u64 {
-    answer.map_or(0, |answer| answer.index)
+fn index<T>(response: Result<client::Answer<T>, Error>) -> u64 {
+    response.map_or(0, |response| response.index)
 }

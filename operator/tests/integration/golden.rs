@@ -10,7 +10,7 @@ use model::Token;
 use operator::cluster::build::{Defaults, Input, Objects, build};
 use operator::cluster::plan::PlanState;
 use operator::cluster::validate::validate;
-use operator::secrets::Material;
+use operator::secrets::SecretValues;
 use operator::secrets::gossip::Keys;
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
@@ -65,7 +65,7 @@ fn build_of(cluster: &ConsulCluster, dns_address: Option<&str>) -> Objects {
     let defaults = Defaults { image: "concord:0.1.0".to_owned(), version: "0.1.0".to_owned() };
     let keys = Keys { primary: "a2V5".to_owned(), last: Some("b2xk".to_owned()), ..Keys::default() };
     let (management, agent) = (Token::new("management"), Token::new("agent"));
-    let material = Material { gossip: cluster.spec.gossip.encrypted.then_some(keys), management, agent };
+    let material = SecretValues { gossip: cluster.spec.gossip.encrypted.then_some(keys), management, agent };
     build(&Input {
         cluster,
         names: Names::of(cluster),
@@ -84,7 +84,7 @@ fn the_objects_are_those_of_the_golden_files() {
     for (name, spec, dns_address) in CASES {
         let objects = built(spec, *dns_address);
         let mut text = String::new();
-        for object in &objects.wanted {
+        for object in &objects.desired {
             text.push_str("---\n");
             text.push_str(&serde_yaml::to_string(object).expect("an object is YAML"));
         }
@@ -108,7 +108,7 @@ fn every_field_is_one_that_kubernetes_knows() {
         serde_json::to_value(typed).expect("an object is JSON")
     }
     for (_, spec, dns_address) in CASES {
-        for object in &built(spec, *dns_address).wanted {
+        for object in &built(spec, *dns_address).desired {
             let typed = match object["kind"].as_str().expect("objects have a kind") {
                 "StatefulSet" => round_trip::<StatefulSet>(object),
                 "DaemonSet" => round_trip::<DaemonSet>(object),
@@ -148,16 +148,16 @@ fn assert_same(typed: &Value, built: &Value, path: &str) {
 #[test]
 fn objects_belong_to_their_cluster_and_selectors_find_their_pods() {
     let objects = built("{}", Some("10.96.0.53"));
-    for object in &objects.wanted {
+    for object in &objects.desired {
         let owner = &object["metadata"]["ownerReferences"][0];
         assert_eq!(owner["uid"], "2f7c0a52-0000-4000-8000-000000000001");
         assert_eq!(owner["controller"], true);
         assert_eq!(object["metadata"]["namespace"], "prod");
     }
     let pods: Vec<&Value> =
-        objects.wanted.iter().map(|object| &object["spec"]["template"]).filter(|t| !t.is_null()).collect();
+        objects.desired.iter().map(|object| &object["spec"]["template"]).filter(|t| !t.is_null()).collect();
     assert_eq!(pods.len(), 2);
-    for object in objects.wanted.iter().filter(|object| object["kind"] == "Service") {
+    for object in objects.desired.iter().filter(|object| object["kind"] == "Service") {
         let selector = object["spec"]["selector"].as_object().expect("each Service selects pods");
         let found = pods.iter().any(|pod| selector.iter().all(|(key, value)| pod["metadata"]["labels"][key] == *value));
         assert!(found, "{} selects no pod", object["metadata"]["name"]);
@@ -168,7 +168,7 @@ fn objects_belong_to_their_cluster_and_selectors_find_their_pods() {
 fn the_longest_name_still_fits() {
     let mut cluster = cluster("{}");
     cluster.metadata.name = Some("a".repeat(operator_api::NAME_LENGTH_MAX));
-    for object in build_of(&cluster, Some("10.0.0.1")).wanted {
+    for object in build_of(&cluster, Some("10.0.0.1")).desired {
         let name = object["metadata"]["name"].as_str().expect("objects have names");
         // StatefulSet pods are named `<name>-<ordinal>` and have a revision label with ten more characters.
         let most = if object["kind"] == "StatefulSet" { 52 } else { 63 };
@@ -179,7 +179,7 @@ fn the_longest_name_still_fits() {
 #[test]
 fn pods_meet_the_restricted_standard() {
     for (_, spec, dns_address) in CASES {
-        for object in built(spec, *dns_address).wanted {
+        for object in built(spec, *dns_address).desired {
             let pod = &object["spec"]["template"]["spec"];
             if pod.is_null() {
                 continue;

@@ -33,7 +33,7 @@ macro_rules! accepted {
 
 macro_rules! refused {
     ($kind:ident, $spec:expr, $message:expr) => {
-        told(object!($kind, $spec).validate_cel(), $message)
+        assert_rejected(object!($kind, $spec).validate_cel(), $message)
     };
 }
 
@@ -43,7 +43,7 @@ macro_rules! change {
     };
 }
 
-fn told(result: Result<(), ValidationErrors>, message: &str) {
+fn assert_rejected(result: Result<(), ValidationErrors>, message: &str) {
     let errors = result.expect_err("must be refused").to_string();
     assert!(errors.contains(message), "{errors}");
 }
@@ -59,7 +59,7 @@ fn a_cluster_is_named_or_has_an_address() {
     refused!(ConsulKV, "key: a, value: b, cluster: {name: c, address: 'http://c:1'}", "one of name");
     let (old, new) = ("key: a, value: b, cluster: {name: c}", "key: a, value: b, cluster: {name: d}");
     assert!(change!(ConsulKV, old, old).is_ok());
-    told(change!(ConsulKV, old, new), "spec.cluster.name cannot be changed");
+    assert_rejected(change!(ConsulKV, old, new), "spec.cluster.name cannot be changed");
 }
 
 #[test]
@@ -69,24 +69,24 @@ fn a_key_has_one_value_and_keeps_its_name() {
     refused!(ConsulKV, "key: a, value: b, valueFrom: {configMap: {name: s, key: k}}", "one of value and valueFrom");
     refused!(ConsulKV, "key: a, valueFrom: {}", "one of secret and configMap");
     assert!(change!(ConsulKV, "key: a, value: b", "key: a, value: c").is_ok());
-    told(change!(ConsulKV, "key: a, value: b", "key: b, value: b"), "spec.key cannot be changed");
+    assert_rejected(change!(ConsulKV, "key: a, value: b", "key: b, value: b"), "spec.key cannot be changed");
 }
 
 #[test]
 fn names_in_consul_stay() {
     assert!(change!(ConsulACLPolicy, "rules: a, name: n", "rules: b, name: n").is_ok());
-    told(change!(ConsulACLPolicy, "rules: a", "rules: a, name: n"), "spec.name cannot be changed");
+    assert_rejected(change!(ConsulACLPolicy, "rules: a", "rules: a, name: n"), "spec.name cannot be changed");
     assert!(change!(ConsulACLRole, "policies: [a]", "policies: [b]").is_ok());
-    told(change!(ConsulACLRole, "policies: [a]", "policies: [a], name: n"), "spec.name cannot be changed");
+    assert_rejected(change!(ConsulACLRole, "policies: [a]", "policies: [a], name: n"), "spec.name cannot be changed");
     assert!(change!(ConsulACLToken, "policies: [a]", "policies: [b]").is_ok());
-    told(change!(ConsulACLToken, "secretName: a", "secretName: b"), "spec.secretName cannot be changed");
-    told(change!(ConsulACLToken, "local: true", "local: false"), "spec.local cannot be changed");
+    assert_rejected(change!(ConsulACLToken, "secretName: a", "secretName: b"), "spec.secretName cannot be changed");
+    assert_rejected(change!(ConsulACLToken, "local: true", "local: false"), "spec.local cannot be changed");
     let (old, new) = ("kind: service-defaults, name: a", "kind: service-defaults, name: b");
     assert!(change!(ConsulConfigEntry, old, "kind: service-defaults, name: a, entry: {Protocol: http}").is_ok());
-    told(change!(ConsulConfigEntry, old, new), "cannot be changed");
+    assert_rejected(change!(ConsulConfigEntry, old, new), "cannot be changed");
     let (old, new) = ("source: a, destination: b, action: allow", "source: c, destination: b, action: allow");
     assert!(change!(ConsulIntention, old, "source: a, destination: b, action: deny").is_ok());
-    told(change!(ConsulIntention, old, new), "cannot be changed");
+    assert_rejected(change!(ConsulIntention, old, new), "cannot be changed");
 }
 
 #[test]
@@ -118,17 +118,17 @@ fn a_backup_has_one_place_and_is_made_once() {
     accepted!(ConsulBackup, "store: {volume: {claim: disk}}", "store: {s3: {bucket: b, credentials: keys}}");
     refused!(ConsulBackup, "store: {}", "one of volume and s3");
     let long = object!(ConsulBackup, &"a".repeat(53), "store: {volume: {claim: disk}}");
-    told(long.validate_cel(), "metadata.name");
+    assert_rejected(long.validate_cel(), "metadata.name");
     let (old, new) = ("store: {volume: {claim: disk}}", "store: {volume: {claim: other}}");
     assert!(change!(ConsulBackup, old, old).is_ok());
-    told(change!(ConsulBackup, old, new), "made once");
+    assert_rejected(change!(ConsulBackup, old, new), "made once");
 }
 
 #[test]
 fn a_schedule_has_a_name_with_room_for_the_time() {
     let spec = "store: {volume: {claim: disk}}, schedule: '0 2 * * *'";
     accepted!(ConsulBackupSchedule, spec);
-    told(object!(ConsulBackupSchedule, &"a".repeat(41), spec).validate_cel(), "metadata.name");
+    assert_rejected(object!(ConsulBackupSchedule, &"a".repeat(41), spec).validate_cel(), "metadata.name");
 }
 
 #[test]
@@ -144,9 +144,9 @@ fn a_restore_requires_a_confirmation() {
     refused!(ConsulRestore, "confirm: c", "either backup, or store and file");
     refused!(ConsulRestore, "confirm: c, file: a.snap", "either backup, or store and file");
     assert!(change!(ConsulRestore, "confirm: c, backup: b", "confirm: c, backup: b").is_ok());
-    told(change!(ConsulRestore, "confirm: c, backup: b", "confirm: c, backup: d"), "done once");
+    assert_rejected(change!(ConsulRestore, "confirm: c, backup: b", "confirm: c, backup: d"), "done once");
     let long = object!(ConsulRestore, &"a".repeat(53), "confirm: c, backup: b");
-    told(long.validate_cel(), "metadata.name");
+    assert_rejected(long.validate_cel(), "metadata.name");
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn operations_require_a_target() {
     refused!(ConsulOperation, "action: RemovePeer, target: n", "spec.confirm must repeat");
     refused!(ConsulOperation, "action: Restart, cluster: {address: 'http://c:1'}", "spec.cluster.name");
     assert!(change!(ConsulOperation, "action: Restart", "action: Restart").is_ok());
-    told(change!(ConsulOperation, "action: Restart", "action: TransferLeader"), "done once");
+    assert_rejected(change!(ConsulOperation, "action: Restart", "action: TransferLeader"), "done once");
 }
 
 #[test]
@@ -170,5 +170,5 @@ fn a_sync_must_enable_a_direction() {
     accepted!(ConsulCatalogSync, "toConsul: {enabled: true}", "toKubernetes: {enabled: true, prefix: consul-}");
     refused!(ConsulCatalogSync, "toConsul: {tags: [a]}", "must be true");
     let long = object!(ConsulCatalogSync, &"a".repeat(64), "toConsul: {enabled: true}");
-    told(long.validate_cel(), "metadata.name");
+    assert_rejected(long.validate_cel(), "metadata.name");
 }

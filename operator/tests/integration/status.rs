@@ -17,7 +17,7 @@ fn cluster() -> ConsulCluster {
     serde_yaml::from_str(text).expect("a cluster")
 }
 
-fn shown(outcome: &Outcome, bootstrapped: bool) -> ConsulClusterStatus {
+fn status_of(outcome: &Outcome, bootstrapped: bool) -> ConsulClusterStatus {
     let defaults = Defaults { image: "concord:1".to_owned(), version: "1".to_owned() };
     let plan = Plan { memory: PlanState { size: 3, bootstrapped, ..PlanState::default() }, ..Plan::default() };
     let servers = Workload { exists: true, current: true, desired: 3, ready: 2, updated: 3 };
@@ -49,13 +49,13 @@ fn every_problem_is_in_ready_and_stalled() {
         ),
     ];
     for (outcome, ready, stalled, new, running) in cases {
-        let status = shown(outcome, false);
+        let status = status_of(outcome, false);
         assert_eq!(condition(&status, "Ready"), format!("False {ready}"));
         assert_eq!(condition(&status, "Stalled"), format!("True {stalled}"));
         assert_eq!(condition(&status, "Reconciling"), "False Settled: nothing to do");
-        assert_eq!((&*status.phase, &*shown(outcome, true).phase), (new, running));
+        assert_eq!((&*status.phase, &*status_of(outcome, true).phase), (new, running));
     }
-    let fine = shown(&Outcome::default(), true);
+    let fine = status_of(&Outcome::default(), true);
     assert_eq!(condition(&fine, "Stalled"), "False NoProblem: nothing stands in the way");
 }
 
@@ -68,7 +68,7 @@ fn a_failed_reconciliation_keeps_the_previous_status() {
     let running = ConsulClusterStatus {
         leader: Some("consul-server-0".to_owned()),
         phase: "Running".to_owned(),
-        ..shown(&Outcome::default(), true)
+        ..status_of(&Outcome::default(), true)
     };
     let count = running.conditions.len();
     cluster.status = Some(running);

@@ -165,14 +165,14 @@ impl Script {
         let mut part = Part::Before;
         let mut comments = Vec::new();
         for (number, line) in text.lines().enumerate() {
-            let wrong = |why: &str| format!("line {}: {why}: {line}", number + 1);
+            let wrong = |cause: &str| format!("line {}: {cause}: {line}", number + 1);
             if line.trim().is_empty() || line.starts_with('#') {
                 comments.push(line.to_owned());
                 part = Part::Before;
             } else if let Some(directive) = line.strip_prefix("@ ") {
                 match script.cases.last_mut() {
                     Some(case) if matches!(part, Part::Request) => {
-                        case.directive(directive).map_err(|why| wrong(&why))?;
+                        case.directive(directive).map_err(|cause| wrong(&cause))?;
                     }
                     None => script.arguments.push(directive.to_owned()),
                     Some(_) => return Err(wrong("directives belong between the request and its answer")),
@@ -198,7 +198,7 @@ impl Script {
                         });
                         part = Part::Request;
                     }
-                    (Part::Request, Some(case)) => case.send.line(line).map_err(|why| wrong(&why))?,
+                    (Part::Request, Some(case)) => case.send.line(line).map_err(|cause| wrong(&cause))?,
                     (Part::Expected, Some(case)) => case.expected.line(line),
                     (Part::Ours, Some(Case { ours: Some((_, ours)), .. })) => ours.line(line),
                     _ => return Err(wrong("a line that belongs to nothing")),

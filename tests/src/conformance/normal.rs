@@ -40,7 +40,7 @@ pub struct Names {
 
 impl Names {
     /// Returns the comparable form of a response of the agent at `ip`.
-    pub fn normalise(&mut self, response: &Response, ip: &str, case: &Case) -> Expected {
+    pub fn normalize(&mut self, response: &Response, ip: &str, case: &Case) -> Expected {
         let any_index = case.any_index;
         let mut headers: Vec<(String, String)> = response
             .headers
@@ -184,8 +184,8 @@ fn hide_versions(text: &str) -> String {
         for part in parts {
             let rest = part.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
             let version = &part[..part.len() - rest.len()];
-            let shown = if version.matches('.').count() == 2 { "<version>" } else { version };
-            out.extend([mark, shown, rest]);
+            let rendered = if version.matches('.').count() == 2 { "<version>" } else { version };
+            out.extend([mark, rendered, rest]);
         }
         out
     })
@@ -239,12 +239,12 @@ mod tests {
             ],
             body: body.into(),
         };
-        let normal = names.normalise(&response, "127.1.2.3", &Case::default());
+        let normal = names.normalize(&response, "127.1.2.3", &Case::default());
         assert_eq!(normal.headers, ["Content-Type: x", "X-Consul-Index: <i1>"]);
-        let shown = r#"[{"ID":"<uuid>","A":"<ip>:8300","LockIndex":3,"CreateIndex":<i2>,"ModifyIndex": <i1>}]"#;
-        assert_eq!(normal.body, [shown]);
+        let rendered = r#"[{"ID":"<uuid>","A":"<ip>:8300","LockIndex":3,"CreateIndex":<i2>,"ModifyIndex": <i1>}]"#;
+        assert_eq!(normal.body, [rendered]);
         let case = Case { any_index: true, ..Case::default() };
-        assert_eq!(names.normalise(&response, "127.1.2.3", &case).headers[1], "X-Consul-Index: <index>");
+        assert_eq!(names.normalize(&response, "127.1.2.3", &case).headers[1], "X-Consul-Index: <index>");
     }
 
     #[test]

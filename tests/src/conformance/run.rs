@@ -25,7 +25,7 @@ const SETTLE: Duration = Duration::from_millis(300);
 const OPEN_AFTER: Duration = Duration::from_millis(500);
 /// Timeout for a new server to register its own node completely. If the leader of the real Consul registers the node
 /// late, it overwrites the agent's registration, which the agent repeats within two minutes.
-const REGISTER_PATIENCE: Duration = Duration::from_secs(150);
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Results of the conformance tests.
 #[derive(Debug, Default)]
@@ -36,18 +36,18 @@ pub struct Report {
     pub failures: Vec<String>,
 }
 
-/// Runs all files below `folder` with a program. With `update`, records the responses in the files instead.
+/// Runs all files below `dir` with a program. With `update`, records the responses in the files instead.
 ///
 /// # Panics
 /// Panics when a file cannot be read or parsed, or when an agent does not start.
 #[must_use]
-pub fn run_all(program: &Program, folder: &Path, update: bool) -> Report {
+pub fn run_all(program: &Program, dir: &Path, update: bool) -> Report {
     let filter = std::env::var("CONFORMANCE").unwrap_or_default();
     let mut files = Vec::new();
-    collect(folder, &mut files);
+    collect(dir, &mut files);
     files.sort();
     files.retain(|file| file.to_string_lossy().contains(&filter));
-    assert!(!files.is_empty(), "no conformance files below {} match {filter:?}", folder.display());
+    assert!(!files.is_empty(), "no conformance files below {} match {filter:?}", dir.display());
     let next = AtomicUsize::new(0);
     let report = Mutex::new(Report::default());
     std::thread::scope(|scope| {
@@ -65,8 +65,8 @@ pub fn run_all(program: &Program, folder: &Path, update: bool) -> Report {
     report.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
-    let entries = std::fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+fn collect(dir: &Path, files: &mut Vec<PathBuf>) {
+    let entries = std::fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     for entry in entries.flatten() {
         let path = entry.path();
         if path.is_dir() {
@@ -101,18 +101,24 @@ fn run_file(program: &Program, file: &Path, update: bool) -> (usize, Vec<String>
             Some((_, ours)) if !program.is_oracle => ours,
             _ => &case.expected,
         };
-        if let Some(why) = result.late.filter(|_| !update) {
-            failures.push(format!("{}:{}: {} {}: {why}", file.display(), case.line, case.send.method, case.send.path));
+        if let Some(reason) = result.late.filter(|_| !update) {
+            failures.push(format!(
+                "{}:{}: {} {}: {reason}",
+                file.display(),
+                case.line,
+                case.send.method,
+                case.send.path
+            ));
         }
-        if result.answer == *wanted {
+        if result.response == *wanted {
             continue;
         }
         if !update {
-            failures.push(difference(file, case, wanted, &result.answer));
+            failures.push(difference(file, case, wanted, &result.response));
         } else if program.is_oracle {
-            case.expected = result.answer;
+            case.expected = result.response;
         } else if let Some((_, ours)) = &mut case.ours {
-            *ours = result.answer;
+            *ours = result.response;
         }
     }
     let count = script.cases.len();
@@ -124,7 +130,7 @@ fn run_file(program: &Program, file: &Path, update: bool) -> (usize, Vec<String>
 
 /// Waits until an agent's node is registered by both the agent and the leader, which can happen in either order.
 fn wait_until_registered(server: &Agent, name: &str) {
-    eventually("the registration of the agent's own node", REGISTER_PATIENCE, || {
+    eventually("the registration of the agent's own node", REGISTER_TIMEOUT, || {
         let response = server.request("GET", &format!("/v1/catalog/node/{name}"), b"")?;
         if response.status != 200 {
             return Err(response.text());
@@ -145,7 +151,7 @@ struct Runner<'a> {
 }
 
 struct CaseResult {
-    answer: Expected,
+    response: Expected,
     /// Error message if the duration was out of range.
     late: Option<String>,
 }
@@ -172,17 +178,17 @@ impl Runner<'_> {
         let took = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
         let late = case.takes.filter(|(from, to)| !(*from..=*to).contains(&took));
         let late = late.map(|(from, to)| format!("took {took} ms, not {from} to {to}"));
-        let answer = match result {
+        let reply = match result {
             Ok(mut response) => {
                 self.remember(&response);
                 if case.any_order {
                     response.body = sort_texts(&response.body);
                 }
-                self.names.normalise(&response, &ip, case)
+                self.names.normalize(&response, &ip, case)
             }
             Err(outcome) => Expected { outcome, ..Expected::default() },
         };
-        CaseResult { answer, late }
+        CaseResult { response: reply, late }
     }
 
     fn remember(&mut self, response: &Response) {
@@ -211,8 +217,8 @@ impl Runner<'_> {
             return send_raw(address, &body, send.is_closed);
         }
         let headers: Vec<(&str, &str)> = send.headers.iter().map(|(name, value)| (&**name, &**value)).collect();
-        let answer = http::request(address, &send.method, &self.substitute(&send.path), &headers, &body);
-        answer.map_err(|_| Outcome::Closed)
+        let response = http::request(address, &send.method, &self.substitute(&send.path), &headers, &body);
+        response.map_err(|_| Outcome::Closed)
     }
 }
 
@@ -246,17 +252,17 @@ fn send_raw(address: SocketAddr, bytes: &[u8], close: bool) -> Result<Response, 
         let _ = stream.shutdown(Shutdown::Write);
     }
     let _ = stream.set_read_timeout(Some(OPEN_AFTER));
-    let mut answer = Vec::new();
+    let mut reply = Vec::new();
     let mut chunk = [0; 4096];
     let ended = loop {
         match stream.read(&mut chunk) {
             Ok(0) => break true,
-            Ok(len) => answer.extend_from_slice(&chunk[..len]),
+            Ok(len) => reply.extend_from_slice(&chunk[..len]),
             Err(error) if error.kind() == ErrorKind::WouldBlock => break false,
             Err(_) => break true,
         }
     };
-    match http::parse(&answer) {
+    match http::parse(&reply) {
         Ok(response) => Ok(response),
         Err(_) if ended => Err(Outcome::Closed),
         Err(_) => Err(Outcome::Open),

@@ -5,26 +5,26 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 use tests::jwt::Signer;
-use tests::pki::Authority;
+use tests::pki::TestCa;
 use tests::{Agent, Program, eventually, http};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const ROOT: &str = "11111111-2222-4333-8444-555555555555";
 const VERIFY_ALL: &str = "verify_incoming = true verify_outgoing = true verify_server_hostname = true";
 
 /// Creates a CA and a server certificate.
-fn authority() -> Authority {
-    let authority = Authority::new("the operator's");
+fn authority() -> TestCa {
+    let authority = TestCa::new("the operator's");
     authority.issue("server", &["server.dc1.consul", "localhost"], 2090);
     authority
 }
 
-fn server(authority: &Authority, more: &str) -> Agent {
+fn server(authority: &TestCa, more: &str) -> Agent {
     let config = format!("-hcl={} {VERIFY_ALL} {more}", authority.config("server"));
     Agent::server(&Program::ours(), &["-node=s1", &config])
 }
 
-fn client(name: &str, authority: &Authority, server: &Agent, more: &str) -> Agent {
+fn client(name: &str, authority: &TestCa, server: &Agent, more: &str) -> Agent {
     let ca = authority.path("ca.pem").display().to_string();
     let config = format!("-hcl=ca_file = {ca:?} {VERIFY_ALL} {more}");
     let config = config.replace("verify_incoming = true", "");
@@ -33,20 +33,20 @@ fn client(name: &str, authority: &Authority, server: &Agent, more: &str) -> Agen
 }
 
 /// Starts a client that gets its certificate through `auto_encrypt`, with HTTPS enabled.
-fn encrypted(name: &str, authority: &Authority, server: &Agent) -> Agent {
+fn encrypted(name: &str, authority: &TestCa, server: &Agent) -> Agent {
     client(name, authority, server, "auto_encrypt { tls = true } ports { https = 8501 }")
 }
 
 /// Checks that an agent can write through RPC.
 fn works(agent: &Agent, value: &str) {
-    eventually(&format!("a write of {value}"), PATIENCE, || {
+    eventually(&format!("a write of {value}"), TIMEOUT, || {
         let put = agent.request("PUT", "/v1/kv/k", value.as_bytes())?;
         if put.status == 200 { Ok(()) } else { Err(format!("{} {}\n{}", put.status, put.text(), agent.log())) }
     });
 }
 
 fn says(agent: &Agent, text: &str) {
-    eventually(&format!("{text:?} in the log"), PATIENCE, || {
+    eventually(&format!("{text:?} in the log"), TIMEOUT, || {
         let log = agent.log();
         if log.contains(text) { Ok(()) } else { Err(log) }
     });
@@ -60,12 +60,12 @@ fn root(agent: &Agent) -> String {
 }
 
 /// Waits until the agent's HTTPS port uses a certificate for `localhost` that this root signed.
-fn shows_certificate_of(agent: &Agent, root: &str, folder: &Path) {
-    let file = folder.join("root.pem");
+fn shows_certificate_of(agent: &Agent, root: &str, dir: &Path) {
+    let file = dir.join("root.pem");
     std::fs::write(&file, root).expect("written");
     let address = format!("-http-addr=https://{}", agent.address().port(8501));
     let ca = format!("-ca-file={}", file.display());
-    eventually("a certificate of the root", PATIENCE, || {
+    eventually("a certificate of the root", TIMEOUT, || {
         let output = agent.command(&["members", &address, &ca, "-tls-server-name=localhost"]);
         if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
     });
@@ -73,15 +73,15 @@ fn shows_certificate_of(agent: &Agent, root: &str, folder: &Path) {
 
 #[test]
 fn clients_get_certificates_from_servers_that_verify_everything() {
-    let (authority, folder) = (authority(), tempfile::tempdir().expect("a folder"));
+    let (authority, dir) = (authority(), tempfile::tempdir().expect("a folder"));
     let server = server(&authority, "auto_encrypt { allow_tls = true }");
     let first = encrypted("c1", &authority, &server);
     works(&first, "one");
     let old = root(&server);
-    shows_certificate_of(&first, &old, folder.path());
+    shows_certificate_of(&first, &old, dir.path());
     // An agent without a certificate that does not request one reports how to fix this.
-    let stranger = client("c2", &authority, &server, "");
-    says(&stranger, "give this agent a cert_file and a key_file, or auto_encrypt.tls");
+    let outsider = client("c2", &authority, &server, "");
+    says(&outsider, "give this agent a cert_file and a key_file, or auto_encrypt.tls");
     // After the root CA was replaced, existing clients must get new certificates, and new clients must be able to join.
     let mut configuration = server.get_json("/v1/connect/ca/configuration");
     configuration["Config"]["PrivateKey"] = json!(rcgen::KeyPair::generate().expect("a key").serialize_pem());
@@ -89,11 +89,11 @@ fn clients_get_certificates_from_servers_that_verify_everything() {
     server.put("/v1/connect/ca/configuration", &configuration.to_string());
     let new = root(&server);
     assert_ne!(new, old);
-    shows_certificate_of(&first, &new, folder.path());
+    shows_certificate_of(&first, &new, dir.path());
     works(&first, "two");
     let mut second = encrypted("c3", &authority, &server);
     works(&second, "three");
-    shows_certificate_of(&second, &new, folder.path());
+    shows_certificate_of(&second, &new, dir.path());
     second.restart();
     works(&second, "four");
 }
@@ -105,7 +105,7 @@ fn no_certificate_is_issued_if_disabled_or_unauthorized() {
     let strict = server(&authority, &acls);
     let refused = encrypted("c1", &authority, &strict);
     says(&refused, "it wants a certificate");
-    let other = Authority::new("somebody else's");
+    let other = TestCa::new("somebody else's");
     let server = server(&authority, &format!("auto_encrypt {{ allow_tls = true }} {acls}"));
     let misled = encrypted("c1", &other, &server);
     says(&misled, "no server gave a certificate, will retry");
@@ -125,7 +125,7 @@ fn claims(node: &str) -> Value {
 }
 
 /// Starts a client that only has a CA certificate, a JWT and an address.
-fn configured(name: &str, authority: &Authority, server: &Agent, jwt: &str, more: &str) -> Agent {
+fn configured(name: &str, authority: &TestCa, server: &Agent, jwt: &str, more: &str) -> Agent {
     let ca = authority.path("ca.pem").display().to_string();
     let config = format!(
         "-hcl=ca_file = {ca:?} verify_outgoing = true {more}
@@ -152,37 +152,37 @@ fn a_client_is_configured_for_a_jwt_that_names_it() {
         .replace("$$", "$"),
     );
     let good = signer.sign(&claims("c1"));
-    for (name, jwt, more, why) in [
+    for (name, jwt, more, reason) in [
         ("c1", Signer::new().sign(&claims("c1")), "", "failed JWT authorization"),
         ("c2", good.clone(), "", "does not satisfy the claim assertion"),
         ("c1", good.clone(), "datacenter = \"dc2\"", "server.dc2.consul"),
         ("c1\" or \"a\" == \"a", good.clone(), "", "only letters, digits"),
     ] {
         let refused = configured(name, &authority, &server, &jwt, &format!("verify_server_hostname = true {more}"));
-        says(&refused, why);
+        says(&refused, reason);
     }
     let elsewhere = configured("c1", &authority, &server, &good, "datacenter = \"dc2\"");
     says(&elsewhere, "agent auto configuration cannot target a remote datacenter");
     let mut agent = configured("c1", &authority, &server, &good, "");
-    let ask = |path: &str| {
-        let answer = http::request(server.address().port(8500), "GET", path, &[("X-Consul-Token", ROOT)], b"");
-        answer.map(|answer| answer.text())
+    let send_request = |path: &str| {
+        let response = http::request(server.address().port(8500), "GET", path, &[("X-Consul-Token", ROOT)], b"");
+        response.map(|response| response.text())
     };
     let is_registered = || {
-        let nodes = ask("/v1/catalog/nodes")?;
+        let nodes = send_request("/v1/catalog/nodes")?;
         if nodes.contains("\"c1\"") { Ok(()) } else { Err(format!("{nodes}\n{}", agent.log())) }
     };
-    eventually("the node in the catalog, with its token", PATIENCE, is_registered);
-    let tokens = || ask("/v1/acl/tokens").expect("an answer").matches("Auto Config Token for Node").count();
+    eventually("the node in the catalog, with its token", TIMEOUT, is_registered);
+    let tokens = || send_request("/v1/acl/tokens").expect("an answer").matches("Auto Config Token for Node").count();
     assert_eq!(tokens(), 1);
     // The client stores the received settings, because the JWT may only be valid once.
-    let kept = std::fs::read_to_string(agent.data_dir().join("auto-config.json")).expect("kept");
-    assert!(kept.contains("PRIVATE KEY") && !kept.contains(&good), "{kept:.100}");
+    let retained = std::fs::read_to_string(agent.data_dir().join("auto-config.json")).expect("kept");
+    assert!(retained.contains("PRIVATE KEY") && !retained.contains(&good), "{retained:.100}");
     agent.restart();
-    eventually("its own facts after a restart", PATIENCE, || {
-        let answer =
+    eventually("its own facts after a restart", TIMEOUT, || {
+        let response =
             http::request(agent.address().port(8500), "GET", "/v1/agent/self", &[("X-Consul-Token", ROOT)], b"")?;
-        if answer.status == 200 { Ok(()) } else { Err(format!("{}\n{}", answer.text(), agent.log())) }
+        if response.status == 200 { Ok(()) } else { Err(format!("{}\n{}", response.text(), agent.log())) }
     });
     assert_eq!(tokens(), 1, "it was not introduced again");
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tests::{Cluster, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const QUICK: &str = "-hcl=autopilot { server_stabilization_time = \"1s\" }";
 
 fn name(number: usize) -> String {
@@ -13,7 +13,7 @@ fn name(number: usize) -> String {
 }
 
 fn wait_for(cluster: &Cluster, what: &str, wanted: &[(String, bool)]) {
-    eventually(what, PATIENCE, || {
+    eventually(what, TIMEOUT, || {
         let rows = cluster.configuration(cluster.leader());
         if rows == wanted { Ok(()) } else { Err(format!("{rows:?}, not {wanted:?}")) }
     });
@@ -27,9 +27,9 @@ fn rows(rows: &[(usize, bool)]) -> Vec<(String, bool)> {
 
 fn writes(cluster: &Cluster) {
     let leader = cluster.leader();
-    eventually("a write", PATIENCE, || match cluster.servers[leader].request("PUT", "/v1/kv/x", b"1")? {
-        answer if answer.status == 200 => Ok(()),
-        answer => Err(answer.text()),
+    eventually("a write", TIMEOUT, || match cluster.servers[leader].request("PUT", "/v1/kv/x", b"1")? {
+        response if response.status == 200 => Ok(()),
+        response => Err(response.text()),
     });
 }
 
@@ -44,12 +44,12 @@ fn servers_become_voters_when_stable_and_replicas_never() {
     cluster.add(&program, &["-non-voting-server"]);
     wait_for(&cluster, "the replica to learn", &voters(&[(3, false), (4, false)]));
 
-    let health = eventually("every server to be healthy", PATIENCE, || {
+    let health = eventually("every server to be healthy", TIMEOUT, || {
         match cluster.servers[leader].request("GET", "/v1/operator/autopilot/health", b"")? {
-            answer if answer.status == 200 && answer.json()["Servers"].as_array().map(Vec::len) == Some(5) => {
-                Ok(answer.json())
+            response if response.status == 200 && response.json()["Servers"].as_array().map(Vec::len) == Some(5) => {
+                Ok(response.json())
             }
-            answer => Err(answer.text()),
+            response => Err(response.text()),
         }
     });
     assert_eq!((&health["Healthy"], &health["FailureTolerance"]), (&true.into(), &1.into()), "{health}");
@@ -64,8 +64,8 @@ fn servers_become_voters_when_stable_and_replicas_never() {
     let changed = r#"{"ServerStabilizationTime": "1s", "LastContactThreshold": "2s", "MaxTrailingLogs": 250}"#;
     assert_eq!(cluster.servers[leader].put("/v1/operator/autopilot/configuration", changed).trim(), "true");
     wait_for(&cluster, "the fourth to vote", &voters(&[(3, true), (4, false)]));
-    let answer = cluster.servers[4].request("GET", "/v1/kv/?keys&stale", b"").expect("a replica answers");
-    assert!(matches!(answer.status, 200 | 404), "{}", answer.text());
+    let response = cluster.servers[4].request("GET", "/v1/kv/?keys&stale", b"").expect("a replica answers");
+    assert!(matches!(response.status, 200 | 404), "{}", response.text());
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn a_new_cluster_with_access_control_takes_its_first_settings_from_the_configura
     let settings = ["-hcl=autopilot { min_quorum = 3 }", entry, &acl];
     let cluster = Cluster::start(&Program::ours(), 3, &settings);
     let leader = &cluster.servers[cluster.leader()];
-    eventually("the settings and the config entry", PATIENCE, || {
+    eventually("the settings and the config entry", TIMEOUT, || {
         let autopilot = leader.request("GET", "/v1/operator/autopilot/configuration", b"")?;
         let entries = leader.request("GET", "/v1/config/proxy-defaults", b"")?;
         let is_set = autopilot.status == 200 && autopilot.json()["MinQuorum"] == 3;
@@ -102,7 +102,7 @@ fn another_server_of_the_zone_is_promoted() {
     let others: Vec<(usize, bool)> = (0..3).filter(|number| *number != voter).map(|number| (number, true)).collect();
     wait_for(&cluster, "a standby", &rows(&[&others[..], &[(voter, true), (3, false)]].concat()));
     let leader = cluster.leader();
-    let standby = eventually("the zone of the standby", PATIENCE, || {
+    let standby = eventually("the zone of the standby", TIMEOUT, || {
         let state = cluster.servers[leader].get_json("/v1/operator/autopilot/state");
         let servers = state["Servers"].as_object().cloned().unwrap_or_default();
         let found = servers.values().find(|it| it["Name"] == "n4" && it["NodeType"] == "zone-standby").cloned();
@@ -150,9 +150,9 @@ fn leadership_and_peers_are_changed_by_hand() {
         let row = servers.iter().find(|row| row["Node"] == name(number)).expect("it is there");
         row["ID"].as_str().expect("an id").to_owned()
     };
-    let said = cluster.servers[follower].output_of(&["operator", "raft", "transfer-leader", "-id", &id(follower)]);
-    assert!(said.contains("Success"), "{said}");
-    eventually("the new leader", PATIENCE, || {
+    let printed = cluster.servers[follower].output_of(&["operator", "raft", "transfer-leader", "-id", &id(follower)]);
+    assert!(printed.contains("Success"), "{printed}");
+    eventually("the new leader", TIMEOUT, || {
         let now = cluster.leader();
         if now == follower { Ok(()) } else { Err(now.to_string()) }
     });
@@ -161,9 +161,9 @@ fn leadership_and_peers_are_changed_by_hand() {
     let gone = (0..3).find(|number| *number != follower).expect("another");
     cluster.servers[gone].kill();
     let address = cluster.servers[gone].address().port(8300).to_string();
-    let said =
+    let printed =
         cluster.servers[follower].output_of(&["operator", "raft", "remove-peer", &format!("-address={address}")]);
-    assert_eq!(said, format!("Removed peer with address {address:?}\n"));
+    assert_eq!(printed, format!("Removed peer with address {address:?}\n"));
     let left: Vec<(usize, bool)> = (0..3).filter(|number| *number != gone).map(|number| (number, true)).collect();
     wait_for(&cluster, "the peer to be gone", &rows(&left));
     let again = cluster.servers[follower].command(&["operator", "raft", "remove-peer", &format!("-address={address}")]);
@@ -187,10 +187,10 @@ fn a_new_leader_does_not_add_a_removed_server_again() {
     // Gossip still considers the server alive, so the next leader would add it if the removal were not stored.
     let removed = cluster.servers[leader].request("DELETE", &format!("/v1/operator/raft/peer?id={}", id(gone)), b"");
     assert_eq!(removed.expect("a response").status, 200);
-    let said = cluster.servers[leader].output_of(&["operator", "raft", "transfer-leader", "-id", &id(next)]);
-    assert!(said.contains("Success"), "{said}");
+    let printed = cluster.servers[leader].output_of(&["operator", "raft", "transfer-leader", "-id", &id(next)]);
+    assert!(printed.contains("Success"), "{printed}");
     let left = rows(&[(leader, true), (next, true)]);
-    eventually("gossip to report the failure", PATIENCE, || {
+    eventually("gossip to report the failure", TIMEOUT, || {
         assert_eq!(cluster.configuration(next), left);
         let members = cluster.servers[next].get_json("/v1/agent/members");
         let members = members.as_array().cloned().unwrap_or_default();

@@ -16,11 +16,11 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tests::{Agent, Ended, LoopbackAddress, Program, Running, eventually, http};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout for a response during and after invalid input. It is much shorter than the time after which the agent closes
 /// idle connections.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time for which the CPU usage is measured, and its limit in hundredths of a second.
 const WATCH: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ fn refused(arguments: &[&str]) -> String {
     refused_at(LoopbackAddress::free(), arguments)
 }
 
-fn assert_says(log: &str, parts: &[&str]) {
+fn assert_contains(log: &str, parts: &[&str]) {
     for part in parts {
         assert!(log.contains(part), "{part:?} is missing in:\n{log}");
     }
@@ -54,25 +54,25 @@ fn argument(flag: &str, path: &Path) -> String {
 
 #[test]
 fn wrong_flags_are_named() {
-    assert_says(&refused(&["-dev", "-bogus"]), &["flag provided but not defined: -bogus"]);
-    assert_says(&refused(&["-dev", "-http-port=many"]), &["-http-port", "many"]);
-    assert_says(&refused(&["-dev", "left-over"]), &["Unexpected extra arguments: [left-over]"]);
+    assert_contains(&refused(&["-dev", "-bogus"]), &["flag provided but not defined: -bogus"]);
+    assert_contains(&refused(&["-dev", "-http-port=many"]), &["-http-port", "many"]);
+    assert_contains(&refused(&["-dev", "left-over"]), &["Unexpected extra arguments: [left-over]"]);
 }
 
 #[test]
 fn wrong_files_are_named_with_the_line() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for (name, text, parts) in [
         ("key.hcl", "node_name = \"x\"\nbogus_key = 1\n", ["bogus_key", "line 2"]),
         ("key.json", "{\n  \"node_name\": \"x\",\n  \"bogus_key\": 1\n}\n", ["bogus_key", "line 3"]),
         ("broken.hcl", "node_name = \"x\"\nports = {{\n", ["key expected", "At 2:"]),
         ("broken.json", "{\n  \"node_name\": oops\n}\n", ["expected", "line 2"]),
     ] {
-        let path = folder.path().join(name);
+        let path = dir.path().join(name);
         std::fs::write(&path, text).unwrap();
         let log = refused(&["-dev", &argument("config-file", &path)]);
-        assert_says(&log, &[&format!("failed to parse {}", path.display())]);
-        assert_says(&log, &parts);
+        assert_contains(&log, &[&format!("failed to parse {}", path.display())]);
+        assert_contains(&log, &parts);
     }
 }
 
@@ -80,18 +80,18 @@ fn wrong_files_are_named_with_the_line() {
 fn an_unusable_data_directory_is_named() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let as_file = argument("data-dir", file.path());
-    assert_says(&refused(&[&as_file]), &[&file.path().display().to_string(), "is not a directory"]);
+    assert_contains(&refused(&[&as_file]), &[&file.path().display().to_string(), "is not a directory"]);
     let below = file.path().join("data");
-    assert_says(&refused(&[&argument("data-dir", &below)]), &[&below.display().to_string(), "not a directory"]);
+    assert_contains(&refused(&[&argument("data-dir", &below)]), &[&below.display().to_string(), "not a directory"]);
 
     let program = Program::ours();
     let server = Agent::server(&program, &[]);
     let client = Agent::start(&program, &[]);
-    eventually("the client", PATIENCE, || client.request("GET", "/v1/agent/self", b"").map(drop));
+    eventually("the client", TIMEOUT, || client.request("GET", "/v1/agent/self", b"").map(drop));
     for owner in [&server, &client] {
-        let (folder, in_use) = (owner.data_dir(), argument("data-dir", &owner.data_dir()));
+        let (dir, in_use) = (owner.data_dir(), argument("data-dir", &owner.data_dir()));
         for arguments in [&["-server", &in_use][..], &[&in_use]] {
-            assert_says(&refused(arguments), &[&folder.display().to_string(), "in use by another process"]);
+            assert_contains(&refused(arguments), &[&dir.display().to_string(), "in use by another process"]);
         }
         assert_answers(owner.address());
     }
@@ -112,7 +112,7 @@ fn a_port_in_use_is_named() {
         let _udp = is_udp.then(|| UdpSocket::bind(taken).expect("the port is free"));
         let _tcp = (!is_udp).then(|| TcpListener::bind(taken).expect("the port is free"));
         let log = refused_at(address, &arguments);
-        assert_says(&log, &[&taken.to_string(), "Address already in use", "cannot listen"]);
+        assert_contains(&log, &[&taken.to_string(), "Address already in use", "cannot listen"]);
     }
 }
 
@@ -120,41 +120,41 @@ fn a_port_in_use_is_named() {
 fn a_wrong_bind_address_is_named() {
     // 192.0.2.0/24 is reserved for documentation, so no machine has this address.
     for arguments in [&["-dev", "-bind=192.0.2.1"][..], &["-bind=192.0.2.1"]] {
-        assert_says(&refused(arguments), &["192.0.2.1:", "Cannot assign requested address"]);
+        assert_contains(&refused(arguments), &["192.0.2.1:", "Cannot assign requested address"]);
     }
-    assert_says(&refused(&["-dev", "-bind=nowhere"]), &["bind_addr", "nowhere", "-bind"]);
+    assert_contains(&refused(&["-dev", "-bind=nowhere"]), &["bind_addr", "nowhere", "-bind"]);
 }
 
 /// Checks that an agent responds in time.
 fn assert_answers(address: LoopbackAddress) {
     let started = Instant::now();
-    let answer = http::request(address.port(8500), "GET", "/v1/agent/self", &[], b"").expect("an answer");
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    assert!(started.elapsed() < ANSWER_TIME_MAX, "an answer took {:?}", started.elapsed());
+    let response = http::request(address.port(8500), "GET", "/v1/agent/self", &[], b"").expect("an answer");
+    assert_eq!(response.status, 200, "{}", response.text());
+    assert!(started.elapsed() < RESPONSE_TIMEOUT, "an answer took {:?}", started.elapsed());
 }
 
 #[test]
 fn a_log_that_nobody_reads_stops_nothing() {
     let address = LoopbackAddress::free();
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let (reader, writer) = std::io::pipe().expect("a pipe");
     // The smallest possible pipe, which the first lines fill.
     fcntl(&reader, FcntlArg::F_SETPIPE_SZ(4096)).expect("a small pipe");
     let agent = Command::new(Program::ours().path())
         .args(["agent", "-server", "-bootstrap-expect=1", "-log-level=trace"])
-        .args([argument("data-dir", folder.path()), format!("-bind={address}"), format!("-client={address}")])
+        .args([argument("data-dir", dir.path()), format!("-bind={address}"), format!("-client={address}")])
         .stdout(writer)
         .spawn();
     let mut agent = Running(agent.expect("it starts"));
-    eventually("a write", PATIENCE, || match http::request(address.port(8500), "PUT", "/v1/kv/a", &[], b"1")? {
-        answer if answer.status == 200 => Ok(()),
-        answer => Err(answer.text()),
+    eventually("a write", TIMEOUT, || match http::request(address.port(8500), "PUT", "/v1/kv/a", &[], b"1")? {
+        response if response.status == 200 => Ok(()),
+        response => Err(response.text()),
     });
     for _ in 0..100 {
         assert_answers(address);
     }
     kill(Pid::from_raw(agent.0.id().cast_signed()), Signal::SIGTERM).expect("it runs");
-    let ended = eventually("its end", PATIENCE, || {
+    let ended = eventually("its end", TIMEOUT, || {
         agent.0.try_wait().map_err(|error| error.to_string())?.ok_or_else(|| "still running".to_owned())
     });
     assert_eq!(ended.code(), Some(1), "a server that did not leave: {ended}");
@@ -178,16 +178,16 @@ fn bad_requests_write_nothing() {
         for body in
             ["", "{", "[1", "\"", "{\"Name\":", "{\"Name\": \"web\"", "{\"Node\": {}, \"Name\": {}}", "\u{0}", &deep]
         {
-            let answer = agent.request("PUT", path, body.as_bytes()).expect("an answer");
-            let shown = &body[..body.len().min(40)];
-            assert_eq!(answer.status, 400, "{path} {shown:?}: {}", answer.text());
-            assert!(!answer.text().is_empty(), "{path} {shown:?}: no reason given");
+            let response = agent.request("PUT", path, body.as_bytes()).expect("an answer");
+            let rendered = &body[..body.len().min(40)];
+            assert_eq!(response.status, 400, "{path} {rendered:?}: {}", response.text());
+            assert!(!response.text().is_empty(), "{path} {rendered:?}: no reason given");
         }
     }
     let huge = vec![b'x'; 8 * 1024 * 1024];
     for path in paths.into_iter().chain(["/v1/kv/huge"]) {
-        let answer = agent.request("PUT", path, &huge).expect("an answer");
-        assert_eq!(answer.status, 413, "{path}: {}", answer.text());
+        let response = agent.request("PUT", path, &huge).expect("an answer");
+        assert_eq!(response.status, 413, "{path}: {}", response.text());
     }
     assert_nothing_written(&agent);
     for path in paths.into_iter().chain(["/v1/kv/cut"]) {
@@ -212,12 +212,12 @@ fn send_and_end(address: SocketAddr, bytes: &[u8]) {
     stream.write_all(bytes).expect("it takes a few bytes");
     // The agent may have closed the connection already.
     let _ = stream.shutdown(Shutdown::Write);
-    let mut answer = Vec::new();
-    if let Err(error) = stream.read_to_end(&mut answer) {
+    let mut response = Vec::new();
+    if let Err(error) = stream.read_to_end(&mut response) {
         assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset, "the connection is not closed");
     }
-    let answer = String::from_utf8_lossy(&answer);
-    assert!(!answer.starts_with("HTTP/1.1 2"), "{answer}");
+    let response = String::from_utf8_lossy(&response);
+    assert!(!response.starts_with("HTTP/1.1 2"), "{response}");
 }
 
 /// Returns the CPU time of a process in hundredths of a second.
@@ -238,7 +238,7 @@ fn resident_bytes(pid: u32) -> u64 {
 /// Checks that an agent responds, is idle, has not grown, and is alive according to gossip.
 fn assert_well(agent: &Agent, memory_before: u64, after: &str) {
     assert_answers(agent.address());
-    eventually(&format!("rest after {after}"), PATIENCE, || {
+    eventually(&format!("rest after {after}"), TIMEOUT, || {
         let before = cpu_ticks(agent.pid());
         std::thread::sleep(WATCH);
         let used = cpu_ticks(agent.pid()) - before;
@@ -298,7 +298,7 @@ fn random_data_on_every_port_does_no_harm() {
         drop(open);
     }
     assert_eq!(agent.put("/v1/kv/after", "1"), "true");
-    assert_says(&agent.log(), &[]);
+    assert_contains(&agent.log(), &[]);
 }
 
 /// Connects from a loopback address.
@@ -332,7 +332,7 @@ fn half_open_connections_do_not_stop_others() {
     assert_eq!(agent.put("/v1/kv/other", "1"), "true");
     let mut refusal = String::new();
     let last = open.last_mut().expect("300 were opened");
-    last.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    last.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     last.read_to_string(&mut refusal).expect("a refusal");
     assert!(refusal.starts_with("HTTP/1.1 429 "), "{refusal}");
     drop(open);
@@ -348,10 +348,10 @@ fn half_open_connections_do_not_stop_others() {
 fn write_keys(address: LoopbackAddress, count: usize, body: &[u8], acknowledged: &AtomicUsize) -> Option<String> {
     for number in 0..count {
         match http::request(address.port(8500), "PUT", &format!("/v1/kv/k/{number}"), &[], body) {
-            Ok(answer) if answer.status == 200 && answer.text() == "true" => {
+            Ok(response) if response.status == 200 && response.text() == "true" => {
                 acknowledged.fetch_add(1, Ordering::SeqCst);
             }
-            Ok(answer) => return Some(format!("{} {}", answer.status, answer.text())),
+            Ok(response) => return Some(format!("{} {}", response.status, response.text())),
             Err(error) => return Some(error),
         }
     }
@@ -361,8 +361,8 @@ fn write_keys(address: LoopbackAddress, count: usize, body: &[u8], acknowledged:
 /// Checks that the first `count` keys exist with their values.
 fn assert_keys(agent: &Agent, count: usize, body: &[u8]) {
     for number in 0..count {
-        let answer = agent.request("GET", &format!("/v1/kv/k/{number}?raw"), b"").expect("an answer");
-        assert!(answer.status == 200 && answer.body == body, "key {number} of {count}: {}", answer.status);
+        let response = agent.request("GET", &format!("/v1/kv/k/{number}?raw"), b"").expect("an answer");
+        assert!(response.status == 200 && response.body == body, "key {number} of {count}: {}", response.status);
     }
 }
 
@@ -373,7 +373,7 @@ fn kill_9_loses_nothing_acknowledged() {
     let address = agent.address();
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| write_keys(address, 200, b"value", &acknowledged));
-        eventually("half of the writes", PATIENCE, || match acknowledged.load(Ordering::SeqCst) {
+        eventually("half of the writes", TIMEOUT, || match acknowledged.load(Ordering::SeqCst) {
             few @ 0..100 => Err(format!("{few} writes")),
             _ => Ok(()),
         });
@@ -392,10 +392,10 @@ struct SmallDisk(tempfile::TempDir);
 impl SmallDisk {
     /// Mounts the file system. Prints a message and returns `None` if this process lacks the permission.
     fn mount() -> Option<Self> {
-        let folder = tempfile::tempdir().expect("a folder");
-        let output = Command::new("mount").args(["-t", "tmpfs", "-o", "size=40m", "tmpfs"]).arg(folder.path()).output();
+        let dir = tempfile::tempdir().expect("a folder");
+        let output = Command::new("mount").args(["-t", "tmpfs", "-o", "size=40m", "tmpfs"]).arg(dir.path()).output();
         match output {
-            Ok(output) if output.status.success() => Some(Self(folder)),
+            Ok(output) if output.status.success() => Some(Self(dir)),
             _ => {
                 println!("skipped: a small disk cannot be mounted here, so no disk gets full");
                 None
@@ -431,7 +431,7 @@ fn a_full_disk_loses_nothing_acknowledged() {
     // The server exits, so that its supervisor restarts it, instead of running without being able to write.
     let Ended { status, log } = agent.wait_until_ended();
     assert_eq!(status.code(), Some(1), "{log}");
-    assert_says(&log, &["No space left on device", &disk.path().display().to_string()]);
+    assert_contains(&log, &["No space left on device", &disk.path().display().to_string()]);
     std::fs::remove_file(&ballast).expect("the ballast goes");
     agent.restart();
     agent.wait_for_leader();

@@ -87,54 +87,54 @@ fn start() -> Agent {
     let config = format!(r#"-hcl=acl {{ enabled = true default_policy = "allow" tokens {{ master = "{ROOT}" }} }}"#);
     let agent = Agent::server(&Program::ours(), &["-node=n1", &config]);
     tests::eventually("the token of all rights", Duration::from_secs(60), || {
-        match ask(&agent, "GET", "/v1/acl/token/self", b"") {
-            Ok(answer) if answer.status == 200 => Ok(()),
+        match send_request(&agent, "GET", "/v1/acl/token/self", b"") {
+            Ok(response) if response.status == 200 => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });
     // Otherwise, the leader could register its own node during a test.
     tests::eventually("the server's own health", Duration::from_secs(60), || {
-        match ask(&agent, "GET", "/v1/health/service/consul?passing", b"") {
-            Ok(answer) if answer.text().contains("serfHealth") => Ok(()),
+        match send_request(&agent, "GET", "/v1/health/service/consul?passing", b"") {
+            Ok(response) if response.text().contains("serfHealth") => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });
     agent
 }
 
-fn ask(agent: &Agent, method: &str, path: &str, body: &[u8]) -> Result<http::Response, String> {
+fn send_request(agent: &Agent, method: &str, path: &str, body: &[u8]) -> Result<http::Response, String> {
     http::request(agent.address().port(8500), method, path, &[("X-Consul-Token", ROOT)], body)
 }
 
 /// Returns the complete state.
 fn state(agent: &Agent) -> Value {
     let read = |path: &&str| {
-        let answer = ask(agent, "GET", path, b"").expect("an answer");
-        assert!(answer.status == 200 || answer.status == 404, "{path}: {}", answer.text());
-        (path.to_string(), json!(answer.text()))
+        let response = send_request(agent, "GET", path, b"").expect("an answer");
+        assert!(response.status == 200 || response.status == 404, "{path}: {}", response.text());
+        (path.to_string(), json!(response.text()))
     };
     Value::Object(STATE.iter().map(read).collect())
 }
 
-fn assert_unharmed(agent: &Agent, before: &Value) {
+fn assert_unchanged(agent: &Agent, before: &Value) {
     assert_eq!(state(agent), *before);
     assert!(!agent.log().contains("panicked"), "{}", agent.log());
 }
 
 /// Checks that a request was refused with a reason.
-fn assert_refused(answer: &http::Response, what: &str) {
-    assert!((400..=599).contains(&answer.status), "{what}: {} {}", answer.status, answer.text());
-    assert!(!answer.text().trim().is_empty(), "{what}: {} without a reason", answer.status);
+fn assert_refused(response: &http::Response, what: &str) {
+    assert!((400..=599).contains(&response.status), "{what}: {} {}", response.status, response.text());
+    assert!(!response.text().trim().is_empty(), "{what}: {} without a reason", response.status);
 }
 
-fn shown(body: &[u8]) -> String {
+fn abbreviate(body: &[u8]) -> String {
     String::from_utf8_lossy(&body[..body.len().min(40)]).into_owned()
 }
 
 #[test]
 fn exceptions_are_routes() {
-    for (method, pattern, why) in TAKES_ANYTHING {
-        assert!(http_api::table().any(|(verb, path)| verb == *method && path == *pattern), "{pattern}: {why}");
+    for (method, pattern, reason) in TAKES_ANYTHING {
+        assert!(http_api::table().any(|(verb, path)| verb == *method && path == *pattern), "{pattern}: {reason}");
     }
     assert!(http_api::table().any(|(verb, path)| (verb.as_str(), path) == ENDS_THE_AGENT));
     assert!(ENDLESS.iter().all(|endless| http_api::table().any(|(_, path)| path == *endless)));
@@ -168,12 +168,13 @@ fn invalid_json_and_wrong_types_are_refused() {
     ];
     for target in changing().iter().filter(|target| !target.takes_anything) {
         for body in &bodies {
-            let what = format!("{} {} {:?}", target.method, target.path, shown(body));
-            let answer = ask(&agent, target.method, &target.path, body).unwrap_or_else(|why| panic!("{what}: {why}"));
-            assert_refused(&answer, &what);
+            let what = format!("{} {} {:?}", target.method, target.path, abbreviate(body));
+            let response = send_request(&agent, target.method, &target.path, body)
+                .unwrap_or_else(|reason| panic!("{what}: {reason}"));
+            assert_refused(&response, &what);
         }
     }
-    assert_unharmed(&agent, &before);
+    assert_unchanged(&agent, &before);
 }
 
 #[test]
@@ -226,16 +227,16 @@ fn fields_of_the_wrong_type_and_unknown_ones_get_an_answer() {
             for value in [json!([{"x": [1]}]), json!({"x": {"y": [true]}}), json!(-1e300), json!("\u{0}\u{fffd}")] {
                 let body = json!({*field: value}).to_string();
                 let what = format!("{} {} {body}", target.method, target.path);
-                let answer = ask(&agent, target.method, &target.path, body.as_bytes());
-                let answer = answer.unwrap_or_else(|why| panic!("{what}: {why}"));
-                if answer.status != 200 {
-                    assert_refused(&answer, &what);
+                let response = send_request(&agent, target.method, &target.path, body.as_bytes());
+                let response = response.unwrap_or_else(|reason| panic!("{what}: {reason}"));
+                if response.status != 200 {
+                    assert_refused(&response, &what);
                 }
             }
         }
     }
     assert!(!agent.log().contains("panicked"), "{}", agent.log());
-    assert_eq!(ask(&agent, "PUT", "/v1/kv/after", b"1").expect("an answer").text(), "true");
+    assert_eq!(send_request(&agent, "PUT", "/v1/kv/after", b"1").expect("an answer").text(), "true");
 }
 
 /// Sends data, closes the sending side and returns the response.
@@ -245,11 +246,11 @@ fn send_and_end(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     // The agent may have refused the request before it has read all data.
     let _ = stream.write_all(bytes);
     let _ = stream.shutdown(Shutdown::Write);
-    let mut answer = Vec::new();
-    if let Err(error) = stream.read_to_end(&mut answer) {
+    let mut response = Vec::new();
+    if let Err(error) = stream.read_to_end(&mut response) {
         assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset, "the connection is not closed");
     }
-    answer
+    response
 }
 
 #[test]
@@ -271,19 +272,23 @@ fn lying_missing_and_huge_lengths_change_nothing() {
             format!("{head}Content-Length: 99999999999\r\n\r\n{body}"),
         ];
         for request in &wrong {
-            let answer = send_and_end(agent.address().port(8500), request.as_bytes());
-            let answer = String::from_utf8_lossy(&answer);
+            let response = send_and_end(agent.address().port(8500), request.as_bytes());
+            let response = String::from_utf8_lossy(&response);
             // Endpoints that read no body do not detect an invalid one.
-            let reads = !TAKES_ANYTHING.iter().any(|(_, path, why)| target.path.starts_with(path) && *why == "no body");
-            assert!(!reads || target.method == "DELETE" || !answer.starts_with("HTTP/1.1 2"), "{request}\n{answer}");
+            let reads =
+                !TAKES_ANYTHING.iter().any(|(_, path, reason)| target.path.starts_with(path) && *reason == "no body");
+            assert!(
+                !reads || target.method == "DELETE" || !response.starts_with("HTTP/1.1 2"),
+                "{request}\n{response}"
+            );
         }
     }
     for target in changing().iter().filter(|target| !target.takes_anything && !target.path.contains("snapshot")) {
         let huge = vec![b'['; 8 * 1024 * 1024];
-        let answer = ask(&agent, target.method, &target.path, &huge).expect("an answer");
-        assert!(matches!(answer.status, 400 | 413), "{}: {} {}", target.path, answer.status, answer.text());
+        let response = send_request(&agent, target.method, &target.path, &huge).expect("an answer");
+        assert!(matches!(response.status, 400 | 413), "{}: {} {}", target.path, response.status, response.text());
     }
-    assert_unharmed(&agent, &before);
+    assert_unchanged(&agent, &before);
 }
 
 #[test]
@@ -328,9 +333,10 @@ fn malformed_parameters_of_reads_are_refused_or_ignored() {
         for query in wrong {
             for name in if pattern.ends_with('/') { &["x", "%ff%00"][..] } else { &[""] } {
                 let path = format!("{pattern}{name}?{query}");
-                let shown = &path[..path.len().min(100)];
-                let answer = ask(&agent, "GET", &path, b"").unwrap_or_else(|why| panic!("{shown}: {why}"));
-                if (400..600).contains(&answer.status) {
+                let rendered = &path[..path.len().min(100)];
+                let response =
+                    send_request(&agent, "GET", &path, b"").unwrap_or_else(|reason| panic!("{rendered}: {reason}"));
+                if (400..600).contains(&response.status) {
                     refused += 1;
                 }
             }
@@ -341,9 +347,9 @@ fn malformed_parameters_of_reads_are_refused_or_ignored() {
         for (query, says) in
             [("index=x", "Invalid index"), ("wait=x", "Invalid wait time"), ("index=-1", "Invalid index")]
         {
-            let answer = ask(&agent, "GET", &format!("{path}?{query}"), b"").expect("an answer");
-            assert_eq!((answer.status, answer.text().as_str()), (400, says), "{path}?{query}");
+            let response = send_request(&agent, "GET", &format!("{path}?{query}"), b"").expect("an answer");
+            assert_eq!((response.status, response.text().as_str()), (400, says), "{path}?{query}");
         }
     }
-    assert_unharmed(&agent, &before);
+    assert_unchanged(&agent, &before);
 }

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use tests::{Agent, Cluster, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 fn members(agent: &Agent) -> usize {
-    let answer = agent.request("GET", "/v1/agent/members", b"").ok().filter(|answer| answer.status == 200);
+    let response = agent.request("GET", "/v1/agent/members", b"").ok().filter(|response| response.status == 200);
     let alive = |member: &&serde_json::Value| member["Status"] == 1;
-    answer.map_or(0, |answer| answer.json().as_array().map_or(0, |all| all.iter().filter(alive).count()))
+    response.map_or(0, |response| response.json().as_array().map_or(0, |all| all.iter().filter(alive).count()))
 }
 
 fn wait_for_members(agent: &Agent, wanted: usize) {
-    eventually("the members", PATIENCE, || match members(agent) {
+    eventually("the members", TIMEOUT, || match members(agent) {
         found if found == wanted => Ok(()),
         found => Err(format!("{found} members\n{}", agent.log())),
     });
@@ -25,7 +25,7 @@ fn wait_for_members(agent: &Agent, wanted: usize) {
 fn a_directory_has_one_agent_at_a_time() {
     for role in [&["-server", "-bootstrap-expect=1"][..], &[]] {
         let first = Agent::start(&Program::ours(), role);
-        eventually("an answer", PATIENCE, || first.request("GET", "/v1/agent/self", b""));
+        eventually("an answer", TIMEOUT, || first.request("GET", "/v1/agent/self", b""));
         let mut arguments = role.to_vec();
         let same = format!("-data-dir={}", first.data_dir().display());
         arguments.push(&same);
@@ -52,11 +52,11 @@ fn a_newer_layout_is_refused_with_what_to_do_and_left_alone() {
     std::fs::write(&file, written).unwrap();
     agent.restart();
     agent.wait_for_leader();
-    let kept = eventually("the key", PATIENCE, || match agent.request("GET", "/v1/kv/kept?raw", b"") {
-        Ok(answer) if answer.status == 200 => Ok(answer.text()),
+    let retained = eventually("the key", TIMEOUT, || match agent.request("GET", "/v1/kv/kept?raw", b"") {
+        Ok(response) if response.status == 200 => Ok(response.text()),
         other => Err(format!("{other:?}")),
     });
-    assert_eq!(kept, "value");
+    assert_eq!(retained, "value");
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -78,20 +78,20 @@ fn a_server_restored_from_an_older_copy_catches_up() {
     let (leader, server) = (cluster.leader(), cluster.follower());
     let write_and_wait = |cluster: &Cluster, value: &str| {
         cluster.servers[leader].put("/v1/kv/key", value);
-        eventually(value, PATIENCE, || match cluster.servers[server].request("GET", "/v1/kv/key?stale&raw", b"")? {
-            answer if answer.text() == value => Ok(()),
-            answer => Err(answer.text()),
+        eventually(value, TIMEOUT, || match cluster.servers[server].request("GET", "/v1/kv/key?stale&raw", b"")? {
+            response if response.text() == value => Ok(()),
+            response => Err(response.text()),
         });
     };
     write_and_wait(&cluster, "old");
     cluster.servers[server].kill();
-    let (kept, data) = (tempfile::tempdir().expect("a folder"), cluster.servers[server].data_dir());
-    copy(&data, kept.path());
+    let (retained, data) = (tempfile::tempdir().expect("a folder"), cluster.servers[server].data_dir());
+    copy(&data, retained.path());
     cluster.servers[server].restart();
     write_and_wait(&cluster, "new");
     cluster.servers[server].kill();
     std::fs::remove_dir_all(&data).expect("removed");
-    copy(kept.path(), &data);
+    copy(retained.path(), &data);
     cluster.servers[server].restart();
     write_and_wait(&cluster, "newest");
     assert!(!cluster.servers[leader].log().contains("panicked"), "{}", cluster.servers[leader].log());
@@ -119,7 +119,7 @@ fn an_agent_that_left_rejoins_only_if_configured() {
         wait_for_members(&again, members_after);
         if members_after == 1 {
             // The agent has tried the remembered addresses before it reports that it is running.
-            eventually("the agent to run", PATIENCE, || {
+            eventually("the agent to run", TIMEOUT, || {
                 let log = again.log();
                 if log.contains("Consul agent running!") { Ok(()) } else { Err(log) }
             });

@@ -6,7 +6,7 @@ use serde_json::json;
 use tests::dns::Question;
 use tests::{Agent, Datacenters, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts a client agent in `dc1`.
 fn client(datacenters: &Datacenters) -> Agent {
@@ -47,7 +47,7 @@ fn every_agent_reaches_every_datacenter() {
         assert!(txn.contains(id), "{txn}");
 
         agent.put(&format!("/v1/event/fire/{key}?dc=dc2"), "payload");
-        eventually("the event", PATIENCE, || {
+        eventually("the event", TIMEOUT, || {
             let found = far.get_json(&format!("/v1/event/list?name={key}"));
             if found[0]["Name"] == key { Ok(()) } else { Err(found.to_string()) }
         });
@@ -78,10 +78,10 @@ fn another_server_answers_and_a_dead_datacenter_is_named() {
     for server in &mut datacenters.clusters[1].servers {
         server.kill();
     }
-    let lost = eventually("an error soon", PATIENCE, || {
+    let lost = eventually("an error soon", TIMEOUT, || {
         let started = Instant::now();
-        let answer = read(&client);
-        if started.elapsed() < Duration::from_secs(1) { Ok(answer) } else { Err(answer.text()) }
+        let response = read(&client);
+        if started.elapsed() < Duration::from_secs(1) { Ok(response) } else { Err(response.text()) }
     });
     assert_eq!(lost.status, 500);
     let text = lost.text();
@@ -91,9 +91,9 @@ fn another_server_answers_and_a_dead_datacenter_is_named() {
     for server in &mut datacenters.clusters[1].servers {
         server.restart();
     }
-    eventually("the datacenter again", PATIENCE, || {
-        let answer = read(&client);
-        if answer.text() == "kept" { Ok(()) } else { Err(answer.text()) }
+    eventually("the datacenter again", TIMEOUT, || {
+        let response = read(&client);
+        if response.text() == "kept" { Ok(()) } else { Err(response.text()) }
     });
 }
 
@@ -198,15 +198,15 @@ fn answers(program: &Program) -> Vec<String> {
     let mut all = Vec::new();
     for (name, agent) in [("server", server), ("client", &client)] {
         for (method, path, body) in QUESTIONS {
-            let answer = agent.request(method, path, body.as_bytes()).expect("an answer");
-            all.push(format!("{name} {method} {path}: {} {}", answer.status, answer.text().trim()));
+            let response = agent.request(method, path, body.as_bytes()).expect("an answer");
+            all.push(format!("{name} {method} {path}: {} {}", response.status, response.text().trim()));
         }
         for path in PATHS {
             let sign = if path.contains('?') { '&' } else { '?' };
-            let ask = |datacenter: &str| {
+            let send_request = |datacenter: &str| {
                 agent.request("GET", &format!("{path}{sign}dc={datacenter}"), b"").expect("an answer")
             };
-            let (unknown, known) = (ask("dc9"), ask("dc2"));
+            let (unknown, known) = (send_request("dc9"), send_request("dc2"));
             // Requests about the agent itself and its cache are not forwarded.
             let text = if unknown.status == 200 { String::new() } else { unknown.text() };
             all.push(format!("{name} {path}: {} {} {}", known.status, unknown.status, text.trim()));
@@ -223,8 +223,8 @@ fn answers(program: &Program) -> Vec<String> {
             }
         }
         for question in NAMES {
-            let answer = Question::parse(question).ask(agent.address().port(8600)).expect("an answer");
-            all.push(format!("{name} {question}: {answer}"));
+            let response = Question::parse(question).send_request(agent.address().port(8600)).expect("an answer");
+            all.push(format!("{name} {question}: {response}"));
         }
     }
     all
@@ -243,31 +243,31 @@ fn errors_and_failovers_are_those_of_consul() {
 fn a_token_counts_in_its_own_datacenter_alone() {
     let acl = r#"-hcl=acl { enabled = true, default_policy = "deny", tokens { initial_management = "SECRET" } }"#;
     let secrets = ["4d1b7c0e-7e0b-4b6a-9a3e-000000000001", "4d1b7c0e-7e0b-4b6a-9a3e-000000000002"];
-    let ask = |server: &Agent, secret: &str, path: &str| {
+    let send_request = |server: &Agent, secret: &str, path: &str| {
         let headers = [("X-Consul-Token", secret)];
         tests::http::request(server.address().port(8500), "GET", path, &headers, b"").expect("an answer")
     };
     let start = |number: usize| {
         let datacenter = format!("-datacenter=dc{}", number + 1);
         let server = Agent::server(&Program::ours(), &[&datacenter, &acl.replace("SECRET", secrets[number])]);
-        eventually("the token that the new leader makes", PATIENCE, || {
-            let answer = ask(&server, secrets[number], "/v1/acl/token/self");
-            if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
+        eventually("the token that the new leader makes", TIMEOUT, || {
+            let response = send_request(&server, secrets[number], "/v1/acl/token/self");
+            if response.status == 200 { Ok(()) } else { Err(response.text()) }
         });
         server
     };
     let servers = [start(0), start(1)];
     let join = format!("/v1/agent/join/{}?wan=1&token={}", servers[1].address(), secrets[0]);
     servers[0].put(&join, "");
-    eventually("the other datacenter", PATIENCE, || {
-        let answer = ask(&servers[0], secrets[0], "/v1/catalog/datacenters");
-        if answer.json() == json!(["dc1", "dc2"]) { Ok(()) } else { Err(answer.text()) }
+    eventually("the other datacenter", TIMEOUT, || {
+        let response = send_request(&servers[0], secrets[0], "/v1/catalog/datacenters");
+        if response.json() == json!(["dc1", "dc2"]) { Ok(()) } else { Err(response.text()) }
     });
     // `dc2` accepts its own tokens, but not the management token of `dc1`.
-    assert_eq!(ask(&servers[0], secrets[1], "/v1/acl/tokens?dc=dc2").status, 200);
+    assert_eq!(send_request(&servers[0], secrets[1], "/v1/acl/tokens?dc=dc2").status, 200);
     for path in ["/v1/acl/tokens?dc=dc2", "/v1/kv/?recurse&dc=dc2", "/v1/snapshot?dc=dc2"] {
-        let answer = ask(&servers[0], secrets[0], path);
-        assert_eq!(answer.status, 403, "{path}: {}", answer.text());
+        let response = send_request(&servers[0], secrets[0], path);
+        assert_eq!(response.status, 403, "{path}: {}", response.text());
     }
 }
 
@@ -279,7 +279,7 @@ fn the_wan_pool_is_shared_with_consul() {
     let join = format!("-retry-join-wan={}", ours.address());
     let theirs = Agent::server(&oracle, &["-datacenter=dc2", "-node=theirs", &join]);
     let sees = |agent: &Agent, name: &str, status: u64| {
-        eventually(&format!("{name} with status {status}"), PATIENCE, || {
+        eventually(&format!("{name} with status {status}"), TIMEOUT, || {
             let members = agent.get_json("/v1/agent/members?wan=1");
             let found = members.as_array().into_iter().flatten().find(|member| member["Name"] == name);
             if found.is_some_and(|member| member["Status"] == status) { Ok(()) } else { Err(members.to_string()) }

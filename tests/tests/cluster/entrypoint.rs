@@ -8,37 +8,37 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tests::{LoopbackAddress, Program, Running, eventually, http};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// User ID of the agent in the image.
 const USER: u32 = 65532;
 
-fn entrypoint(folder: &Path) -> Command {
+fn entrypoint(dir: &Path) -> Command {
     let mut command = Command::new(Program::ours().path());
     command
         .arg("docker-entrypoint")
-        .env("CONSUL_DATA_DIR", folder.join("data"))
-        .env("CONSUL_CONFIG_DIR", folder.join("config"))
+        .env("CONSUL_DATA_DIR", dir.join("data"))
+        .env("CONSUL_CONFIG_DIR", dir.join("config"))
         .stdin(Stdio::null());
     command
 }
 
 /// Creates a directory with the permissions of `/consul` in the image, which every user can write to.
-fn folder() -> tempfile::TempDir {
-    let folder = tempfile::tempdir().expect("a folder");
-    for path in ["", "data", "config"].map(|name| folder.path().join(name)) {
+fn dir() -> tempfile::TempDir {
+    let dir = tempfile::tempdir().expect("a folder");
+    for path in ["", "data", "config"].map(|name| dir.path().join(name)) {
         std::fs::create_dir_all(&path).expect("a folder");
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).expect("it can be opened");
     }
-    folder
+    dir
 }
 
 #[test]
-fn an_agent_gets_folders_and_configuration_from_the_environment() {
-    let (folder, address) = (folder(), LoopbackAddress::free());
-    std::fs::write(folder.path().join("config/a.hcl"), "node_name = \"from-file\" datacenter = \"file\"")
+fn an_agent_gets_dirs_and_configuration_from_the_environment() {
+    let (dir, address) = (dir(), LoopbackAddress::free());
+    std::fs::write(dir.path().join("config/a.hcl"), "node_name = \"from-file\" datacenter = \"file\"")
         .expect("written");
     let local = json!({"datacenter": "local", "services": [{"name": "web", "port": 80}]});
-    let agent = entrypoint(folder.path())
+    let agent = entrypoint(dir.path())
         .args(["agent", "-dev", &format!("-client={address}"), &format!("-bind={address}")])
         .env("CONSUL_LOCAL_CONFIG", local.to_string())
         .env("CONSUL_BIND_INTERFACE", "lo")
@@ -46,10 +46,10 @@ fn an_agent_gets_folders_and_configuration_from_the_environment() {
         .spawn();
     let agent = Running(agent.expect("it starts"));
     let get = |path: &str| -> Result<Value, String> {
-        let answer = http::request(address.port(8500), "GET", path, &[], b"")?;
-        if answer.status == 200 { Ok(answer.json()) } else { Err(answer.text()) }
+        let response = http::request(address.port(8500), "GET", path, &[], b"")?;
+        if response.status == 200 { Ok(response.json()) } else { Err(response.text()) }
     };
-    let own = eventually("the agent", PATIENCE, || get("/v1/agent/self"));
+    let own = eventually("the agent", TIMEOUT, || get("/v1/agent/self"));
     assert_eq!((&own["Config"]["NodeName"], &own["Config"]["Datacenter"]), (&json!("from-file"), &json!("local")));
     assert_eq!(get("/v1/agent/services").expect("services")["web"]["Port"], 80);
     let owner = |path: &Path| std::fs::metadata(path).expect("it is there").uid();
@@ -57,14 +57,14 @@ fn an_agent_gets_folders_and_configuration_from_the_environment() {
     let test = owner(Path::new("/proc/self"));
     // As root, the entrypoint changes the owner of the directories and then drops its privileges.
     assert_eq!(process, if test == 0 { USER } else { test });
-    assert_eq!(owner(&folder.path().join("data")), process);
+    assert_eq!(owner(&dir.path().join("data")), process);
 }
 
 #[test]
 fn other_commands_run_as_they_are() {
-    let folder = folder();
+    let dir = dir();
     let run = |words: &[&str]| {
-        let output = entrypoint(folder.path()).args(words).output().expect("it starts");
+        let output = entrypoint(dir.path()).args(words).output().expect("it starts");
         let text = [output.stdout, output.stderr].concat();
         (output.status.code(), String::from_utf8_lossy(&text).into_owned())
     };

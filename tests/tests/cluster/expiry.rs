@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use tests::{Agent, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn put(agent: &Agent, path: &str) {
     assert_eq!(agent.put(path, "x").trim(), "true", "{path}");
@@ -44,13 +44,13 @@ fn keys_expire_after_a_change_of_the_leader() {
     put(agent, "/v1/kv/second?ttl=4s");
     servers[at].kill();
     let agent = &servers[survivor];
-    eventually("the deletion by the new leader", PATIENCE, || {
-        let answer = agent.request("GET", "/v1/kv/second", b"")?;
-        if answer.status == 404 { Ok(()) } else { Err(answer.text()) }
+    eventually("the deletion by the new leader", TIMEOUT, || {
+        let response = agent.request("GET", "/v1/kv/second", b"")?;
+        if response.status == 404 { Ok(()) } else { Err(response.text()) }
     });
     assert_eq!(agent.get_json("/v1/kv/?keys"), serde_json::json!(["kept", "long"]));
-    let kept = agent.get_json("/v1/kv/kept?times");
-    assert!(kept[0]["ExpireTime"].is_null() && kept[0]["CreateTime"].is_string(), "{kept}");
+    let retained = agent.get_json("/v1/kv/kept?times");
+    assert!(retained[0]["ExpireTime"].is_null() && retained[0]["CreateTime"].is_string(), "{retained}");
 }
 
 #[test]

@@ -7,22 +7,22 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use tests::pki::Authority;
+use tests::pki::TestCa;
 use tests::{Agent, Program, dns, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// TCP ports of the agent.
 const PORTS: [u16; 5] = [8300, 8301, 8500, 8501, 8600];
 
-fn server() -> (Agent, Authority, tempfile::TempDir) {
-    let authority = Authority::new("flooded");
+fn server() -> (Agent, TestCa, tempfile::TempDir) {
+    let authority = TestCa::new("flooded");
     authority.issue("server", &["localhost"], 2090);
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let config = folder.path().join("tls.hcl");
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let config = dir.path().join("tls.hcl");
     let text = format!("{}ports {{ https = 8501 }}\nlog_level = \"warn\"\n", authority.config("server"));
     std::fs::write(&config, text).expect("written");
     let agent = Agent::server(&Program::ours(), &["-node=n1", &format!("-config-file={}", config.display())]);
-    (agent, authority, folder)
+    (agent, authority, dir)
 }
 
 /// Returns the resident memory of a process in MB.
@@ -33,28 +33,28 @@ fn resident(agent: &Agent) -> u64 {
 }
 
 /// Checks that new clients get responses over HTTP, which also uses RPC, and over DNS with TCP.
-fn everybody_else_is_answered(agent: &Agent) {
-    eventually("an answer over HTTP", PATIENCE, || {
-        let answer = agent.request("GET", "/v1/catalog/nodes?consistent", b"")?;
-        if answer.text().contains("n1") { Ok(()) } else { Err(answer.text()) }
+fn other_clients_are_served(agent: &Agent) {
+    eventually("an answer over HTTP", TIMEOUT, || {
+        let response = agent.request("GET", "/v1/catalog/nodes?consistent", b"")?;
+        if response.text().contains("n1") { Ok(()) } else { Err(response.text()) }
     });
-    eventually("an answer over DNS and TCP", PATIENCE, || {
+    eventually("an answer over DNS and TCP", TIMEOUT, || {
         let packet = dns::Question::parse("n1.node.consul A").packet(7);
         let mut stream = TcpStream::connect(agent.address().port(8600)).map_err(|error| error.to_string())?;
         stream.set_read_timeout(Some(Duration::from_secs(5))).map_err(|error| error.to_string())?;
         let length = u16::try_from(packet.len()).expect("short").to_be_bytes();
         stream.write_all(&[&length[..], &packet].concat()).map_err(|error| error.to_string())?;
-        let mut answer = [0; 4];
-        stream.read_exact(&mut answer).map_err(|error| error.to_string())?;
-        if answer[2..] == [0, 7] { Ok(()) } else { Err(format!("{answer:?}")) }
+        let mut response = [0; 4];
+        stream.read_exact(&mut response).map_err(|error| error.to_string())?;
+        if response[2..] == [0, 7] { Ok(()) } else { Err(format!("{response:?}")) }
     });
-    eventually("an answer over RPC", PATIENCE, || {
+    eventually("an answer over RPC", TIMEOUT, || {
         let mut stream = TcpStream::connect(agent.address().port(8300)).map_err(|error| error.to_string())?;
         stream.set_read_timeout(Some(Duration::from_secs(5))).map_err(|error| error.to_string())?;
         stream.write_all(&[&[0xC0, 1, 0, 0][..], &[0; 16]].concat()).map_err(|error| error.to_string())?;
-        let mut answer = [0; 4];
-        stream.read_exact(&mut answer).map_err(|error| error.to_string())?;
-        if answer == [0xC0, 0, 0, 0] { Ok(()) } else { Err(format!("{answer:?}")) }
+        let mut response = [0; 4];
+        stream.read_exact(&mut response).map_err(|error| error.to_string())?;
+        if response == [0xC0, 0, 0, 0] { Ok(()) } else { Err(format!("{response:?}")) }
     });
 }
 
@@ -63,27 +63,27 @@ fn connect_from(client: IpAddr, server: SocketAddr) -> Option<TcpStream> {
     use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, connect, socket};
     use std::os::fd::AsRawFd as _;
     let (IpAddr::V4(client), SocketAddr::V4(server)) = (client, server) else { return None };
-    let made = socket(AddressFamily::Inet, SockType::Stream, SockFlag::empty(), None).ok()?;
-    bind(made.as_raw_fd(), &SockaddrIn::from(std::net::SocketAddrV4::new(client, 0))).ok()?;
-    connect(made.as_raw_fd(), &SockaddrIn::from(server)).ok()?;
-    Some(TcpStream::from(made))
+    let created = socket(AddressFamily::Inet, SockType::Stream, SockFlag::empty(), None).ok()?;
+    bind(created.as_raw_fd(), &SockaddrIn::from(std::net::SocketAddrV4::new(client, 0))).ok()?;
+    connect(created.as_raw_fd(), &SockaddrIn::from(server)).ok()?;
+    Some(TcpStream::from(created))
 }
 
 /// Returns the incomplete request of an idle client.
 fn half(port: u16, number: usize) -> &'static [u8] {
-    let said: [&[u8]; 3] = match port {
+    let printed: [&[u8]; 3] = match port {
         8500 => [b"", b"GET / HTTP/1.1\r\nX: ", b"PUT /v1/kv/a HTTP/1.1\r\nContent-Length: 500000\r\n\r\nx"],
         8600 => [b"", b"\0", b"\xff\xff\0\x01"],
         8300 => [b"", b"\xc0\x01", b"\x16\x03\x01\x40\0\x01"],
         _ => [b"", b"\x16\x03\x01\x40\0\x01", b"\x16"],
     };
-    said[number % said.len()]
+    printed[number % printed.len()]
 }
 
 #[test]
 fn ten_thousand_idle_connections_leave_the_agent_well() {
-    let (agent, _authority, _folder) = server();
-    everybody_else_is_answered(&agent);
+    let (agent, _authority, _dir) = server();
+    other_clients_are_served(&agent);
     let before = resident(&agent);
     let mut open = Vec::new();
     // Port, number of clients and connections per client. Each client stays below its limit; there are 10,000
@@ -101,26 +101,26 @@ fn ten_thousand_idle_connections_leave_the_agent_well() {
         }
     }
     assert!(open.len() >= 9_990, "only {} connections", open.len());
-    everybody_else_is_answered(&agent);
+    other_clients_are_served(&agent);
     let grown = resident(&agent).saturating_sub(before);
     assert!(grown < 400, "{grown} MB for {} connections", open.len());
     println!("{} connections cost {grown} MB over {before} MB", open.len());
     drop(open);
-    everybody_else_is_answered(&agent);
+    other_clients_are_served(&agent);
 }
 
 #[test]
 fn one_client_cannot_take_all_connections() {
-    let (agent, _authority, _folder) = server();
+    let (agent, _authority, _dir) = server();
     for (port, max) in [(8500, 200), (8300, 100), (8600, 128)] {
         let client = IpAddr::V4(Ipv4Addr::new(127, 78, 1, 1));
         let open: Vec<TcpStream> =
             (0..max + 50).filter_map(|_| connect_from(client, agent.address().port(port))).collect();
-        eventually("the ones too many are closed", PATIENCE, || {
+        eventually("the ones too many are closed", TIMEOUT, || {
             let closed = open.iter().filter(|stream| is_closed(stream)).count();
             if closed >= 50 { Ok(()) } else { Err(format!("{closed} of {} on {port}", open.len())) }
         });
-        everybody_else_is_answered(&agent);
+        other_clients_are_served(&agent);
     }
     let log = agent.log();
     assert!(log.contains("too many connections"), "{log}");
@@ -136,11 +136,11 @@ fn is_closed(mut stream: &TcpStream) -> bool {
 #[test]
 fn invalid_tls_records_do_no_harm_on_any_port() {
     const SEED: u64 = 41;
-    let (agent, _authority, _folder) = server();
-    everybody_else_is_answered(&agent);
+    let (agent, _authority, _dir) = server();
+    other_clients_are_served(&agent);
     let before = resident(&agent);
     let mut random = SmallRng::seed_from_u64(SEED);
-    let began = Instant::now();
+    let started = Instant::now();
     for round in 0..200 {
         for port in PORTS {
             let mut stream = TcpStream::connect(agent.address().port(port)).expect("it listens");
@@ -153,13 +153,13 @@ fn invalid_tls_records_do_no_harm_on_any_port() {
             // The agent must close the connections of the last round. Those of earlier rounds are closed immediately by
             // the client.
             if round == 199 && port != 8500 {
-                stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+                stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
                 let _ = stream.read_to_end(&mut Vec::new());
             }
         }
     }
-    println!("seed {SEED}: {} records in {:?}", 200 * PORTS.len(), began.elapsed());
-    everybody_else_is_answered(&agent);
+    println!("seed {SEED}: {} records in {:?}", 200 * PORTS.len(), started.elapsed());
+    other_clients_are_served(&agent);
     let grown = resident(&agent).saturating_sub(before);
     assert!(grown < 200, "{grown} MB");
     let log = agent.log();
@@ -179,8 +179,8 @@ fn garbage(random: &mut SmallRng) -> Vec<Vec<u8>> {
             let mut contents: Vec<u8> = (0..real).map(|_| random.random()).collect();
             // A ClientHello with a wrong length field.
             for (at, byte) in [1, random.random(), 0xFF, 0xFF, 3, 3].into_iter().enumerate() {
-                if let Some(place) = contents.get_mut(at).filter(|_| kind == 0x16) {
-                    *place = byte;
+                if let Some(location) = contents.get_mut(at).filter(|_| kind == 0x16) {
+                    *location = byte;
                 }
             }
             record.extend(contents);

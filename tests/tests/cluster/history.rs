@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tests::{Agent, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const LIMITS: &str = "-hcl=limits { kv_history_versions = 3 }";
 
 fn put(agent: &Agent, key: &str, value: &str) -> u64 {
@@ -18,10 +18,10 @@ fn delete(agent: &Agent, path: &str) {
 }
 
 /// Waits until the leader has announced the retention settings.
-fn wait_until_kept(agent: &Agent) {
-    eventually("a history", PATIENCE, || match agent.request("GET", "/v1/kv/none?history", b"")? {
-        answer if answer.status == 404 => Ok(()),
-        answer => Err(answer.text()),
+fn wait_until_stored(agent: &Agent) {
+    eventually("a history", TIMEOUT, || match agent.request("GET", "/v1/kv/none?history", b"")? {
+        response if response.status == 404 => Ok(()),
+        response => Err(response.text()),
     });
 }
 
@@ -37,16 +37,16 @@ fn versions(agent: &Agent, key: &str) -> Value {
 }
 
 fn refusal(agent: &Agent, path: &str) -> String {
-    let answer = agent.request("GET", path, b"").expect("an answer");
-    assert_eq!(answer.status, 400, "{path}");
-    answer.text()
+    let response = agent.request("GET", path, b"").expect("an answer");
+    assert_eq!(response.status, 400, "{path}");
+    response.text()
 }
 
 #[test]
 fn past_versions_are_returned_if_they_are_kept() {
     let program = Program::ours();
     let mut agent = Agent::server(&program, &[LIMITS]);
-    wait_until_kept(&agent);
+    wait_until_stored(&agent);
     let first = put(&agent, "a/k", "1");
     let second = put(&agent, "a/k", "2");
     let other = put(&agent, "a/other", "o");
@@ -73,12 +73,12 @@ fn past_versions_are_returned_if_they_are_kept() {
     let fourth = put(&agent, "a/k", "4");
     let forgotten = refusal(&agent, &format!("/v1/kv/a/k?at-index={first}"));
     assert!(forgotten.starts_with("The history does not reach back"), "{forgotten}");
-    let kept = json!([[fourth, "NA=="], [third, "Mw=="], [gone, null], [second, "Mg=="]]);
-    assert_eq!(versions(&agent, "a/k"), kept);
+    let retained = json!([[fourth, "NA=="], [third, "Mw=="], [gone, null], [second, "Mg=="]]);
+    assert_eq!(versions(&agent, "a/k"), retained);
     agent.kill();
     agent.restart();
     agent.wait_for_leader();
-    assert_eq!(versions(&agent, "a/k"), kept, "after a restart");
+    assert_eq!(versions(&agent, "a/k"), retained, "after a restart");
 
     let listed = agent.output_of(&["kv", "history", "a/k"]);
     let lines: Vec<Vec<&str>> = listed.lines().map(|line| line.split_whitespace().collect()).collect();
@@ -105,13 +105,13 @@ fn all_servers_keep_the_same_and_a_restore_brings_it_back() {
     for agent in &servers {
         agent.wait_for_leader();
     }
-    wait_until_kept(&servers[0]);
+    wait_until_stored(&servers[0]);
     for value in ["1", "2", "3"] {
         put(&servers[1], "k", value);
     }
     let before = versions(&servers[0], "k");
     for agent in &servers {
-        eventually("the same history", PATIENCE, || {
+        eventually("the same history", TIMEOUT, || {
             let rows = agent.request("GET", "/v1/kv/k?history&stale", b"")?;
             if rows.json() == servers[0].get_json("/v1/kv/k?history") { Ok(()) } else { Err(rows.text()) }
         });

@@ -14,10 +14,10 @@ use base64::engine::general_purpose::STANDARD;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
-use tests::linear::{Call, is_linearizable};
+use tests::linearizability::{Call, is_linearizable};
 use tests::{Agent, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Minimum duration of the test.
 const RUN: Duration = Duration::from_secs(14);
 /// Number of times that the lock must be acquired after the last kill. If the leader's failure affected its holder, the
@@ -84,7 +84,7 @@ fn step(state: &Pair, op: &Op) -> Option<Pair> {
 struct Cluster {
     servers: Vec<Mutex<Agent>>,
     addresses: Vec<std::net::SocketAddr>,
-    began: Instant,
+    started: Instant,
     stop: AtomicBool,
 }
 
@@ -105,11 +105,11 @@ impl Cluster {
         }
         let addresses = servers.iter().map(|agent| agent.address().port(8500)).collect();
         let servers = servers.into_iter().map(Mutex::new).collect();
-        Self { servers, addresses, began: Instant::now(), stop: AtomicBool::new(false) }
+        Self { servers, addresses, started: Instant::now(), stop: AtomicBool::new(false) }
     }
 
     fn now(&self) -> Duration {
-        self.began.elapsed()
+        self.started.elapsed()
     }
 
     fn is_running(&self) -> bool {
@@ -117,10 +117,16 @@ impl Cluster {
     }
 
     /// Sends a request to a random server. Returns `None` if there was no response or an error.
-    fn ask(&self, random: &mut StdRng, method: &str, path: &str, body: &[u8]) -> Option<tests::http::Response> {
+    fn send_request(
+        &self,
+        random: &mut StdRng,
+        method: &str,
+        path: &str,
+        body: &[u8],
+    ) -> Option<tests::http::Response> {
         let address = self.addresses[random.random_range(0..self.addresses.len())];
-        let answer = tests::http::request(address, method, path, &[], body).ok()?;
-        matches!(answer.status, 200 | 404).then_some(answer)
+        let response = tests::http::request(address, method, path, &[], body).ok()?;
+        matches!(response.status, 200 | 404).then_some(response)
     }
 
     /// Kills leaders and waits until the time is over and the lock has been used again.
@@ -135,7 +141,7 @@ impl Cluster {
         }
         let last_kill = self.now();
         std::thread::sleep(RUN.saturating_sub(self.now()));
-        eventually("the lock to be used after the last kill", PATIENCE, || {
+        eventually("the lock to be used after the last kill", TIMEOUT, || {
             let held = held.lock().expect("no thread panicked");
             let since = held.iter().filter(|held| held.from > last_kill).count();
             if since >= HOLDERS_AFTERWARDS { Ok(()) } else { Err(format!("{since} of {} holders", held.len())) }
@@ -144,10 +150,10 @@ impl Cluster {
 
     /// Returns the index of the leader: another server must report it, and it must respond itself.
     fn leader(&self) -> usize {
-        eventually("a leader that lives", PATIENCE, || {
+        eventually("a leader that lives", TIMEOUT, || {
             let alive = |at: &usize| {
-                let answer = tests::http::request(self.addresses[*at], "GET", "/v1/status/leader", &[], b"").ok()?;
-                Some(answer.text().trim().trim_matches('"').rsplit_once(':')?.0.to_owned())
+                let response = tests::http::request(self.addresses[*at], "GET", "/v1/status/leader", &[], b"").ok()?;
+                Some(response.text().trim().trim_matches('"').rsplit_once(':')?.0.to_owned())
             };
             let names: Vec<String> = (0..self.addresses.len()).filter_map(|at| alive(&at)).collect();
             let is_agreed = names.len() == self.addresses.len() && names.iter().all(|name| *name == names[0]);
@@ -167,7 +173,7 @@ impl Drop for StopAtTheEnd<'_> {
 }
 
 fn wait_until_registered(agent: &Agent) {
-    eventually("the registration of the servers", PATIENCE, || {
+    eventually("the registration of the servers", TIMEOUT, || {
         let checks = agent.request("GET", "/v1/health/state/passing", b"")?;
         let count = checks.json().as_array().map_or(0, Vec::len);
         if count >= 3 { Ok(()) } else { Err(checks.text()) }
@@ -179,14 +185,14 @@ fn shortest(calls: &[Call<Op>]) -> String {
     let mut ends: Vec<Duration> = calls.iter().filter_map(|call| call.ended).collect();
     ends.sort();
     let until = |end: Duration| -> Vec<Call<Op>> {
-        let begun = calls.iter().filter(|call| call.began <= end).cloned();
+        let begun = calls.iter().filter(|call| call.started <= end).cloned();
         begun.map(|call| Call { ended: call.ended.filter(|ended| *ended <= end), ..call }).collect()
     };
     // If a prefix is linearizable, all shorter ones are too, so a binary search is possible.
     let first = ends.partition_point(|end| is_linearizable(&until(*end), [None, None], step));
     let mut part = until(ends.get(first).copied().unwrap_or(Duration::MAX));
-    part.sort_by_key(|call| call.began);
-    let lines = part.iter().map(|call| format!("{:?} to {:?}: {:?}", call.began, call.ended, call.operation));
+    part.sort_by_key(|call| call.started);
+    let lines = part.iter().map(|call| format!("{:?} to {:?}: {:?}", call.started, call.ended, call.operation));
     lines.collect::<Vec<_>>().join("\n")
 }
 
@@ -198,8 +204,8 @@ fn use_keys(cluster: &Cluster, history: &History, values: &AtomicU32, seed: u64)
     while cluster.is_running() {
         let phase = u64::try_from(cluster.now().as_millis() / PAIR_TIME.as_millis()).unwrap_or(0);
         let pair = phase * PAIRS + random.random_range(0..PAIRS);
-        if let Some((began, ended, operation)) = one_turn(cluster, &mut random, pair, values) {
-            let call = Call { began, ended, operation };
+        if let Some((started, ended, operation)) = one_turn(cluster, &mut random, pair, values) {
+            let call = Call { started, ended, operation };
             history.lock().expect("no thread panicked").entry(pair).or_default().push(call);
         }
         std::thread::sleep(Duration::from_millis(random.random_range(0..8)));
@@ -213,23 +219,24 @@ fn one_turn(cluster: &Cluster, random: &mut StdRng, pair: u64, values: &AtomicU3
     let path = format!("/v1/kv/pair/{pair}/{slot}");
     let fresh = || values.fetch_add(1, Ordering::Relaxed) + 1;
     let mode = if random.random() { "?consistent" } else { "" };
-    let began = cluster.now();
+    let started = cluster.now();
     match random.random_range(0..10) {
         0..3 => {
             let value = fresh();
-            let answer = cluster.ask(random, "PUT", &path, value.to_string().as_bytes());
-            Some((began, answer.map(|_| cluster.now()), Op::Put { slot, value }))
+            let response = cluster.send_request(random, "PUT", &path, value.to_string().as_bytes());
+            Some((started, response.map(|_| cluster.now()), Op::Put { slot, value }))
         }
         3..6 => {
-            let answer = cluster.ask(random, "GET", &format!("{path}{mode}"), b"")?;
-            Some((began, Some(cluster.now()), Op::Get { slot, seen: entry(&answer)?.0 }))
+            let response = cluster.send_request(random, "GET", &format!("{path}{mode}"), b"")?;
+            Some((started, Some(cluster.now()), Op::Get { slot, seen: entry(&response)?.0 }))
         }
         6..8 => {
-            let (expected, index) = entry(&cluster.ask(random, "GET", &format!("{path}{mode}"), b"")?)?;
-            let (value, began) = (fresh(), cluster.now());
-            let answer = cluster.ask(random, "PUT", &format!("{path}?cas={index}"), value.to_string().as_bytes());
-            let done = answer.map(|answer| answer.text().trim() == "true");
-            Some((began, done.map(|_| cluster.now()), Op::Cas { slot, expected, value, done }))
+            let (expected, index) = entry(&cluster.send_request(random, "GET", &format!("{path}{mode}"), b"")?)?;
+            let (value, started) = (fresh(), cluster.now());
+            let response =
+                cluster.send_request(random, "PUT", &format!("{path}?cas={index}"), value.to_string().as_bytes());
+            let done = response.map(|response| response.text().trim() == "true");
+            Some((started, done.map(|_| cluster.now()), Op::Cas { slot, expected, value, done }))
         }
         8 => {
             let values = [fresh(), fresh()];
@@ -238,28 +245,28 @@ fn one_turn(cluster: &Cluster, random: &mut StdRng, pair: u64, values: &AtomicU3
                 json!({"KV": {"Verb": "set", "Key": format!("pair/{pair}/{slot}"), "Value": value}})
             };
             let body = json!([set(0), set(1)]).to_string();
-            let answer = cluster.ask(random, "PUT", "/v1/txn", body.as_bytes());
-            Some((began, answer.map(|_| cluster.now()), Op::SetBoth { values }))
+            let response = cluster.send_request(random, "PUT", "/v1/txn", body.as_bytes());
+            Some((started, response.map(|_| cluster.now()), Op::SetBoth { values }))
         }
         _ => {
             let body = json!([{"KV": {"Verb": "get-tree", "Key": format!("pair/{pair}/")}}]).to_string();
-            let answer = cluster.ask(random, "PUT", "/v1/txn", body.as_bytes())?;
+            let response = cluster.send_request(random, "PUT", "/v1/txn", body.as_bytes())?;
             let mut seen = [None, None];
-            for result in answer.json()["Results"].as_array()? {
+            for result in response.json()["Results"].as_array()? {
                 let at = usize::from(result["KV"]["Key"].as_str()?.ends_with("/1"));
                 seen[at] = Some(decoded(&result["KV"]["Value"])?);
             }
-            Some((began, Some(cluster.now()), Op::GetBoth { seen }))
+            Some((started, Some(cluster.now()), Op::GetBoth { seen }))
         }
     }
 }
 
 /// Returns the value and the `ModifyIndex` of the only entry in a response; the index is 0 if there is no entry.
-fn entry(answer: &tests::http::Response) -> Option<(Option<u32>, u64)> {
-    if answer.status == 404 {
+fn entry(response: &tests::http::Response) -> Option<(Option<u32>, u64)> {
+    if response.status == 404 {
         return Some((None, 0));
     }
-    let rows = answer.json();
+    let rows = response.json();
     Some((Some(decoded(&rows[0]["Value"])?), rows[0]["ModifyIndex"].as_u64()?))
 }
 
@@ -282,11 +289,13 @@ fn use_lock(cluster: &Cluster, held: &Mutex<Vec<Held>>, seed: u64) {
     let body = json!({"TTL": "2s", "LockDelay": "500ms"}).to_string();
     while cluster.is_running() {
         let mut renewed = cluster.now();
-        let Some(created) = cluster.ask(&mut random, "PUT", "/v1/session/create", body.as_bytes()) else { continue };
+        let Some(created) = cluster.send_request(&mut random, "PUT", "/v1/session/create", body.as_bytes()) else {
+            continue;
+        };
         let Some(id) = created.json()["ID"].as_str().map(str::to_owned) else { continue };
         let Some((from, token)) = take_lock(cluster, &mut random, &id, &mut renewed) else {
             // The session may hold the lock. Destroying it saves the others from waiting for its TTL.
-            cluster.ask(&mut random, "PUT", &format!("/v1/session/destroy/{id}"), b"");
+            cluster.send_request(&mut random, "PUT", &format!("/v1/session/destroy/{id}"), b"");
             continue;
         };
         for _ in 0..random.random_range(0..3) {
@@ -296,10 +305,10 @@ fn use_lock(cluster: &Cluster, held: &Mutex<Vec<Held>>, seed: u64) {
         let until = cluster.now().min(renewed + TTL);
         match random.random_range(0..5) {
             0 | 1 => {
-                cluster.ask(&mut random, "PUT", &format!("/v1/kv/lock?release={id}"), b"");
+                cluster.send_request(&mut random, "PUT", &format!("/v1/kv/lock?release={id}"), b"");
             }
             2 | 3 => {
-                cluster.ask(&mut random, "PUT", &format!("/v1/session/destroy/{id}"), b"");
+                cluster.send_request(&mut random, "PUT", &format!("/v1/session/destroy/{id}"), b"");
             }
             // The client stops responding; it can rely on the lock until its TTL has expired.
             _ => {
@@ -316,10 +325,10 @@ fn take_lock(cluster: &Cluster, random: &mut StdRng, id: &str, renewed: &mut Dur
     while cluster.is_running() && cluster.now() < *renewed + TTL {
         let path = format!("/v1/kv/lock?acquire={id}");
         // After an error, the lock may have been acquired. No client relies on it then, and the session expires.
-        let answer = cluster.ask(random, "PUT", &path, b"")?;
-        if answer.text().trim() == "true" {
-            let token = answer.header("X-Concord-Fencing-Token").and_then(|token| token.parse().ok());
-            let token = token.unwrap_or_else(|| panic!("a lock without a fencing token: {answer:?}"));
+        let response = cluster.send_request(random, "PUT", &path, b"")?;
+        if response.text().trim() == "true" {
+            let token = response.header("X-Concord-Fencing-Token").and_then(|token| token.parse().ok());
+            let token = token.unwrap_or_else(|| panic!("a lock without a fencing token: {response:?}"));
             return (cluster.now() < *renewed + TTL).then(|| (cluster.now(), token));
         }
         std::thread::sleep(Duration::from_millis(random.random_range(10..60)));
@@ -330,7 +339,10 @@ fn take_lock(cluster: &Cluster, random: &mut StdRng, id: &str, renewed: &mut Dur
 
 fn renew(cluster: &Cluster, random: &mut StdRng, id: &str, renewed: &mut Duration) {
     let asked = cluster.now();
-    if cluster.ask(random, "PUT", &format!("/v1/session/renew/{id}"), b"").is_some_and(|answer| answer.status == 200) {
+    if cluster
+        .send_request(random, "PUT", &format!("/v1/session/renew/{id}"), b"")
+        .is_some_and(|response| response.status == 200)
+    {
         *renewed = asked;
     }
 }

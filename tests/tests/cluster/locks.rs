@@ -8,7 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tests::{Agent, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the command `consul lock` of a program for an agent.
 fn lock(program: &Program, agent: &Agent, arguments: &[&str]) -> Command {
@@ -30,9 +30,9 @@ fn the_command_reports_its_steps_and_the_exit_status_of_its_child() {
     let agent = Agent::server(&program, &["-node=n1"]);
     wait_until_registered(&agent, "n1");
     let run = |arguments: &[&str]| text(&mut lock(&program, &agent, arguments));
-    let story = "Setting up lock at path: p/.lock\nAttempting lock acquisition\nStarting handler\ntrue\n\
+    let scenario = "Setting up lock at path: p/.lock\nAttempting lock acquisition\nStarting handler\ntrue\n\
                  Child terminated, releasing lock\nCleanup succeeded\n";
-    assert_eq!(run(&["-verbose", "p", "echo", "$CONSUL_LOCK_HELD"]), (Some(0), story.to_owned(), String::new()));
+    assert_eq!(run(&["-verbose", "p", "echo", "$CONSUL_LOCK_HELD"]), (Some(0), scenario.to_owned(), String::new()));
     let failed = "Error running handler: exit status 3\n".to_owned();
     assert_eq!(run(&["p", "exit 3"]), (Some(0), String::new(), failed.clone()));
     assert_eq!(run(&["-child-exit-code", "-n=2", "p", "exit 3"]), (Some(2), String::new(), failed));
@@ -61,8 +61,8 @@ fn one_at_a_time_beside_the_real_consul() {
     for program in [&ours, &server] {
         let agent = Agent::server(program, &["-node=n1"]);
         wait_until_registered(&agent, "n1");
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("file");
+        let dir = tempfile::tempdir().expect("a folder");
+        let file = dir.path().join("file");
         let step = format!("echo in >> {0}; sleep 0.2; echo out >> {0}", file.display());
         let contenders: Vec<_> = [&ours, &server, &ours, &server]
             .iter()
@@ -80,20 +80,20 @@ fn the_child_is_signaled_when_the_lock_is_lost_or_the_command_stops() {
     let program = Program::ours();
     let agent = Agent::server(&program, &["-node=n1"]);
     wait_until_registered(&agent, "n1");
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a folder");
     for how in ["lost", "stopped"] {
-        let file = folder.path().join(how);
+        let file = dir.path().join(how);
         let child = format!(
             "trap 'echo told > {0}; exit 0' TERM; echo ready > {0}; while :; do sleep 0.05; done",
             file.display()
         );
         let mut running = lock(&program, &agent, &[how, &child]).spawn().expect("it runs");
-        let session = eventually("the lock", PATIENCE, || {
+        let session = eventually("the lock", TIMEOUT, || {
             let entry = agent.request("GET", &format!("/v1/kv/{how}/.lock"), b"")?;
             let session = (entry.status == 200).then(|| entry.json()[0]["Session"].as_str().map(str::to_owned));
             session.flatten().ok_or_else(|| entry.text())
         });
-        eventually("a child that listens", PATIENCE, || match std::fs::read_to_string(&file) {
+        eventually("a child that listens", TIMEOUT, || match std::fs::read_to_string(&file) {
             Ok(text) if text == "ready\n" => Ok(()),
             other => Err(format!("{other:?}")),
         });
@@ -114,29 +114,37 @@ fn the_fencing_token_of_a_lock_is_shown_and_only_rises() {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
     wait_until_registered(&agent, "n1");
     let session = || {
-        let made = agent.put("/v1/session/create", "{\"LockDelay\":\"0s\"}");
-        let made: serde_json::Value = serde_json::from_str(&made).expect("JSON");
-        made["ID"].as_str().expect("an id").to_owned()
+        let created = agent.put("/v1/session/create", "{\"LockDelay\":\"0s\"}");
+        let created: serde_json::Value = serde_json::from_str(&created).expect("JSON");
+        created["ID"].as_str().expect("an id").to_owned()
     };
-    let ask = |method: &str, path: &str| agent.request(method, path, b"x").expect("an answer");
-    let token = |answer: &tests::http::Response| -> Option<u64> {
-        answer.header("X-Concord-Fencing-Token").map(|text| text.parse().expect("a number"))
+    let send_request = |method: &str, path: &str| agent.request(method, path, b"x").expect("an answer");
+    let token = |response: &tests::http::Response| -> Option<u64> {
+        response.header("X-Concord-Fencing-Token").map(|text| text.parse().expect("a number"))
     };
     let (one, two) = (session(), session());
-    let first = token(&ask("PUT", &format!("/v1/kv/k?acquire={one}"))).expect("a token with the lock");
-    assert_eq!(token(&ask("PUT", &format!("/v1/kv/k?acquire={one}"))), Some(first), "it is the same lock still");
-    assert_eq!(token(&ask("PUT", &format!("/v1/kv/k?acquire={two}"))), None, "who does not get it gets no token");
+    let first = token(&send_request("PUT", &format!("/v1/kv/k?acquire={one}"))).expect("a token with the lock");
+    assert_eq!(
+        token(&send_request("PUT", &format!("/v1/kv/k?acquire={one}"))),
+        Some(first),
+        "it is the same lock still"
+    );
+    assert_eq!(
+        token(&send_request("PUT", &format!("/v1/kv/k?acquire={two}"))),
+        None,
+        "who does not get it gets no token"
+    );
     for path in ["/v1/kv/k", "/v1/kv/k?consistent", "/v1/kv/k?stale", "/v1/kv/k?raw", "/v1/kv/k?times"] {
-        assert_eq!(token(&ask("GET", path)), Some(first), "{path}");
+        assert_eq!(token(&send_request("GET", path)), Some(first), "{path}");
     }
-    assert_eq!(token(&ask("PUT", "/v1/kv/k")), None);
-    assert_eq!(token(&ask("GET", "/v1/kv/k")), Some(first), "a plain write leaves the lock");
-    assert_eq!(token(&ask("PUT", &format!("/v1/kv/k?release={one}"))), None);
-    assert_eq!(token(&ask("GET", "/v1/kv/k")), None, "nobody holds it");
-    let second = token(&ask("PUT", &format!("/v1/kv/k?acquire={two}"))).expect("a token with the lock");
+    assert_eq!(token(&send_request("PUT", "/v1/kv/k")), None);
+    assert_eq!(token(&send_request("GET", "/v1/kv/k")), Some(first), "a plain write leaves the lock");
+    assert_eq!(token(&send_request("PUT", &format!("/v1/kv/k?release={one}"))), None);
+    assert_eq!(token(&send_request("GET", "/v1/kv/k")), None, "nobody holds it");
+    let second = token(&send_request("PUT", &format!("/v1/kv/k?acquire={two}"))).expect("a token with the lock");
     assert!(second > first, "{first} {second}");
-    assert_eq!(ask("DELETE", "/v1/kv/k").text().trim(), "true");
-    let third = token(&ask("PUT", &format!("/v1/kv/k?acquire={one}"))).expect("a token with the lock");
+    assert_eq!(send_request("DELETE", "/v1/kv/k").text().trim(), "true");
+    let third = token(&send_request("PUT", &format!("/v1/kv/k?acquire={one}"))).expect("a token with the lock");
     assert!(third > second, "{second} {third}: also when the key was deleted in between");
     assert_eq!(agent.get_json("/v1/kv/k")[0]["LockIndex"], 1, "unlike the lock index, which began anew");
 }
@@ -161,9 +169,9 @@ fn sessions_survive_a_new_leader_and_expire_after_their_ttl() {
     let survivor = (at + 1) % servers.len();
     wait_until_registered(&servers[survivor], &format!("n{}", survivor + 1));
     let create = |ttl: &str| {
-        let answer = servers[survivor].put("/v1/session/create", &format!("{{\"TTL\":\"{ttl}\",\"NodeChecks\":[]}}"));
-        let answer: serde_json::Value = serde_json::from_str(&answer).expect("JSON");
-        answer["ID"].as_str().expect("an id").to_owned()
+        let response = servers[survivor].put("/v1/session/create", &format!("{{\"TTL\":\"{ttl}\",\"NodeChecks\":[]}}"));
+        let response: serde_json::Value = serde_json::from_str(&response).expect("JSON");
+        response["ID"].as_str().expect("an id").to_owned()
     };
     let (renewed, forgotten) = (create("3s"), create("3s"));
     assert_eq!(servers[survivor].put(&format!("/v1/kv/k?acquire={renewed}"), "x").trim(), "true");
@@ -171,13 +179,13 @@ fn sessions_survive_a_new_leader_and_expire_after_their_ttl() {
     servers[at].kill();
     let agent = &servers[survivor];
     let is_there = |id: &str| {
-        let answer = agent.request("GET", &format!("/v1/session/info/{id}"), b"")?;
-        if answer.status == 200 { Ok(answer.json()[0].is_object()) } else { Err(answer.text()) }
+        let response = agent.request("GET", &format!("/v1/session/info/{id}"), b"")?;
+        if response.status == 200 { Ok(response.json()[0].is_object()) } else { Err(response.text()) }
     };
-    let ended = eventually("the end of the session that nobody renews", PATIENCE, || {
-        let answer = agent.request("PUT", &format!("/v1/session/renew/{renewed}"), b"")?;
-        if answer.status != 200 {
-            return Err(answer.text());
+    let ended = eventually("the end of the session that nobody renews", TIMEOUT, || {
+        let response = agent.request("PUT", &format!("/v1/session/renew/{renewed}"), b"")?;
+        if response.status != 200 {
+            return Err(response.text());
         }
         if is_there(&forgotten)? { Err("it is there".to_owned()) } else { Ok(killed.elapsed()) }
     });
@@ -197,13 +205,13 @@ fn a_node_that_fails_loses_its_locks() {
     let mut client = Agent::start(&program, &["-node=c1", &join]);
     client.wait_for_leader();
     wait_until_registered(&server, "c1");
-    let answer = client.put("/v1/session/create", "{\"LockDelay\":\"0s\"}");
-    let answer: serde_json::Value = serde_json::from_str(&answer).expect("JSON");
-    let id = answer["ID"].as_str().expect("an id");
+    let response = client.put("/v1/session/create", "{\"LockDelay\":\"0s\"}");
+    let response: serde_json::Value = serde_json::from_str(&response).expect("JSON");
+    let id = response["ID"].as_str().expect("an id");
     assert_eq!(client.put(&format!("/v1/kv/k?acquire={id}"), "x").trim(), "true");
     assert_eq!(server.get_json("/v1/session/node/c1")[0]["ID"].as_str(), Some(id));
     client.kill();
-    eventually("the end of the lock", PATIENCE, || {
+    eventually("the end of the lock", TIMEOUT, || {
         let entry = server.get_json("/v1/kv/k");
         if entry[0]["Session"].is_null() { Ok(()) } else { Err(entry.to_string()) }
     });
@@ -212,7 +220,7 @@ fn a_node_that_fails_loses_its_locks() {
 
 /// Waits until the node and its `serfHealth` check are registered, which sessions require.
 fn wait_until_registered(agent: &Agent, node: &str) {
-    eventually("the registration of the node", PATIENCE, || {
+    eventually("the registration of the node", TIMEOUT, || {
         let checks = agent.request("GET", &format!("/v1/health/node/{node}"), b"")?;
         if checks.text().contains("serfHealth") { Ok(()) } else { Err(checks.text()) }
     });

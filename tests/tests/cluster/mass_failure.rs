@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tests::{Agent, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(50);
+const TIMEOUT: Duration = Duration::from_secs(50);
 
 fn statuses(server: &Agent) -> Vec<String> {
     let checks = |name: &&str| server.get_json(&format!("/v1/health/node/{name}"));
@@ -20,7 +20,7 @@ fn only_one_of_two_failed_nodes_is_marked_critical() {
     let join = format!("-retry-join={}", server.address());
     let mut nodes = ["-node=one", "-node=two"].map(|name| Agent::start(&ours, &[name, &join]));
     let until = |what: &str, wanted: &[&str]| {
-        eventually(what, PATIENCE, || {
+        eventually(what, TIMEOUT, || {
             let mut found = statuses(&server);
             found.sort();
             if found == wanted { Ok(()) } else { Err(format!("{found:?}")) }
@@ -28,14 +28,14 @@ fn only_one_of_two_failed_nodes_is_marked_critical() {
     };
     until("both are registered", &["passing", "passing"]);
     nodes.iter_mut().for_each(Agent::kill);
-    eventually("the limit holds one", PATIENCE, || {
+    eventually("the limit holds one", TIMEOUT, || {
         let log = server.log();
         if log.contains("the limit on mass failures holds some back") { Ok(()) } else { Err(log) }
     });
     until("one is critical, the other waits", &["critical", "passing"]);
     nodes.iter_mut().for_each(Agent::restart);
     until("both are back", &["passing", "passing"]);
-    eventually("nobody waits", PATIENCE, || {
+    eventually("nobody waits", TIMEOUT, || {
         let log = server.log();
         if log.contains("the limit on mass failures holds no node back any more") { Ok(()) } else { Err(log) }
     });

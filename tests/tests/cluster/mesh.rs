@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use tests::proxies::{RunningProxy, echo_at, register};
 use tests::{Agent, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const MESH: &str = "-hcl=connect { enabled = true }";
 
 fn text<'v>(value: &'v Value, name: &str) -> &'v str {
@@ -32,7 +32,7 @@ fn text<'v>(value: &'v Value, name: &str) -> &'v str {
 /// Waits for the active root certificate.
 fn root(agent: &Agent) -> Value {
     let mut found = Value::Null;
-    eventually("a root", PATIENCE, || {
+    eventually("a root", TIMEOUT, || {
         let roots = agent.request("GET", "/v1/connect/ca/roots", b"")?.json();
         let all = roots["Roots"].as_array().cloned().unwrap_or_default();
         found = all.into_iter().find(|root| root["Active"] == true).ok_or_else(|| roots.to_string())?;
@@ -44,23 +44,23 @@ fn root(agent: &Agent) -> Value {
 /// Waits for the certificate of a service.
 fn leaf(agent: &Agent, service: &str) -> Value {
     let mut found = Value::Null;
-    eventually("a certificate", PATIENCE, || {
-        let answer = agent.request("GET", &format!("/v1/agent/connect/ca/leaf/{service}"), b"")?;
-        found = answer.json();
-        if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
+    eventually("a certificate", TIMEOUT, || {
+        let response = agent.request("GET", &format!("/v1/agent/connect/ca/leaf/{service}"), b"")?;
+        found = response.json();
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
     });
     found
 }
 
 /// Verifies a certificate and its chain with OpenSSL, which trusts only this root.
 fn openssl_takes(leaf: &Value, root: &Value) -> Result<(), String> {
-    let folder = tempfile::tempdir().expect("a folder");
-    let place = |name: &str, content: &str| {
-        let path = folder.path().join(name);
+    let dir = tempfile::tempdir().expect("a folder");
+    let location = |name: &str, content: &str| {
+        let path = dir.path().join(name);
         std::fs::write(&path, content).expect("written");
         path
     };
-    let (root, chain) = (place("root.pem", text(root, "RootCert")), place("chain.pem", text(leaf, "CertPEM")));
+    let (root, chain) = (location("root.pem", text(root, "RootCert")), location("chain.pem", text(leaf, "CertPEM")));
     let verify = |root: &Path, chain: &Path| {
         let mut command = Command::new("openssl");
         command.args(["verify", "-x509_strict", "-purpose", "sslserver", "-CAfile"]).arg(root).arg("-untrusted");
@@ -138,7 +138,7 @@ fn connection(client: &Value, root: &Value) -> Result<ClientConnection, rustls::
 
 /// Performs a TLS handshake between two services that trust one root. Returns an error if either side refuses the
 /// other.
-fn shake_hands(server: &Value, client: &Value, root: &Value) -> Result<(), rustls::Error> {
+fn handshake(server: &Value, client: &Value, root: &Value) -> Result<(), rustls::Error> {
     let provider = Arc::new(ring::default_provider());
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(text(root, "RootCert").as_bytes()).expect("a root"))?;
@@ -168,7 +168,7 @@ fn others_take_the_certificates_through_a_rotation_and_a_restart() {
     let first = root(&agent);
     let (web, db) = (leaf(&agent, "web"), leaf(&agent, "db"));
     openssl_takes(&web, &first).expect("OpenSSL takes a certificate");
-    shake_hands(&web, &db, &first).expect("two services talk");
+    handshake(&web, &db, &first).expect("two services talk");
 
     // A blocking query for a leaf certificate must return soon after the root has changed.
     let key = rcgen::KeyPair::generate().expect("a key").serialize_pem();
@@ -181,7 +181,7 @@ fn others_take_the_certificates_through_a_rotation_and_a_restart() {
     assert_ne!(text(&renewed, "SerialNumber"), text(&web, "SerialNumber"));
     for known in [&first, &second] {
         openssl_takes(&renewed, known).expect("OpenSSL takes the new certificate under the old and the new root");
-        shake_hands(&renewed, &leaf(&agent, "late"), known).expect("two services talk under either root");
+        handshake(&renewed, &leaf(&agent, "late"), known).expect("two services talk under either root");
     }
     openssl_takes(&web, &second).expect_err("the new root knows nothing of old certificates");
 
@@ -202,8 +202,8 @@ fn a_new_leader_signs_with_the_same_root() {
     let before = servers.iter().map(root).next().expect("a server");
     let leader = servers[0].wait_for_leader();
     let leads = |agent: &Agent| leader.starts_with(&format!("{}:", agent.address()));
-    let place = servers.iter().position(leads).expect("one of them leads");
-    servers.swap_remove(place).kill();
+    let location = servers.iter().position(leads).expect("one of them leads");
+    servers.swap_remove(location).kill();
     for agent in &servers {
         openssl_takes(&leaf(agent, "web"), &before).expect("signed by the root of before");
         assert_eq!(text(&root(agent), "ID"), text(&before, "ID"));
@@ -299,7 +299,7 @@ const FILES: &[(&str, &str)] = &[
 ];
 
 /// Returns the output of a command without the parts that differ between runs.
-fn said(program: &Program, agent: &Agent, words: &[&str]) -> String {
+fn printed(program: &Program, agent: &Agent, words: &[&str]) -> String {
     let output = Command::new(program.path())
         .args(words)
         .env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string())
@@ -324,18 +324,18 @@ fn said(program: &Program, agent: &Agent, words: &[&str]) -> String {
 fn mesh_commands_have_the_same_output_as_consul() {
     let Some(oracle) = Program::oracle() else { return };
     let ours = Program::ours();
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a folder");
     for (name, content) in FILES {
-        std::fs::write(folder.path().join(name), content).expect("written");
+        std::fs::write(dir.path().join(name), content).expect("written");
     }
     let servers = [&oracle, &ours].map(|program| Agent::server(program, &["-node=n1", MESH]));
     servers.iter().for_each(|agent| drop(root(agent)));
     let mut different = String::new();
     for line in LINES.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        let line = line.replace("FOLDER", &folder.path().display().to_string());
+        let line = line.replace("FOLDER", &dir.path().display().to_string());
         let words: Vec<&str> = line.split_whitespace().collect();
-        let theirs = said(&oracle, &servers[0], &words);
-        let own = said(&ours, &servers[1], &words);
+        let theirs = printed(&oracle, &servers[0], &words);
+        let own = printed(&ours, &servers[1], &words);
         if own != theirs {
             different.push_str(&format!("{line}\n  Consul: {theirs}\n  ours:   {own}\n"));
         }
@@ -352,13 +352,13 @@ fn a_proxy_refuses_certificates_of_another_mesh() {
     let root = root(&here);
     let call = |client: &Value| -> std::io::Result<()> {
         let stream = TcpStream::connect(here.address().port(21000))?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         let mut stream = StreamOwned::new(connection(client, &root).expect("a client"), stream);
         stream.write_all(b"hello")?;
         stream.read_exact(&mut [0; 5])
     };
     let own = leaf(&here, "web");
-    eventually("a caller of this mesh is served", PATIENCE, || call(&own).map_err(|error| error.to_string()));
+    eventually("a caller of this mesh is served", TIMEOUT, || call(&own).map_err(|error| error.to_string()));
     call(&leaf(&there, "web")).expect_err("a caller of another mesh is refused");
 }
 
@@ -369,21 +369,21 @@ fn without_an_intention_the_default_policy_decides() {
     let acl = format!("-hcl=acl {{ enabled = true default_policy = \"deny\" tokens {{ master = {management:?} }} }}");
     for program in std::iter::once(Program::ours()).chain(Program::oracle()) {
         let agent = Agent::server(&program, &[MESH, &acl, "-hcl=primary_datacenter = \"dc1\""]);
-        let ask = |method: &str, path: &str, token: &str, body: &Value| {
+        let send_request = |method: &str, path: &str, token: &str, body: &Value| {
             let (headers, body) = ([("X-Consul-Token", token)], body.to_string());
             tests::http::request(agent.address().port(8500), method, path, &headers, body.as_bytes())
         };
         let policy = json!({"Name": "all-services", "Rules": "service_prefix \"\" { policy = \"write\" }"});
-        eventually("the policy", PATIENCE, || match ask("PUT", "/v1/acl/policy", management, &policy)? {
-            answer if answer.status == 200 => Ok(()),
-            answer => Err(answer.text()),
+        eventually("the policy", TIMEOUT, || match send_request("PUT", "/v1/acl/policy", management, &policy)? {
+            response if response.status == 200 => Ok(()),
+            response => Err(response.text()),
         });
         let token = json!({"Policies": [{"Name": "all-services"}]});
-        let token = ask("PUT", "/v1/acl/token", management, &token).expect("an answer").json();
+        let token = send_request("PUT", "/v1/acl/token", management, &token).expect("an answer").json();
         for token in [management, text(&token, "SecretID")] {
             let path = "/v1/connect/intentions/check?source=web&destination=db";
-            let answer = ask("GET", path, token, &Value::Null).expect("an answer");
-            assert_eq!(answer.json(), json!({"Allowed": false}), "{program:?}");
+            let response = send_request("GET", path, token, &Value::Null).expect("an answer");
+            assert_eq!(response.json(), json!({"Allowed": false}), "{program:?}");
         }
     }
 }

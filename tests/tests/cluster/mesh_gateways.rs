@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tests::proxies::{RunningProxy, connect, echo_at, register, talk};
+use tests::proxies::{RunningProxy, assert_echo, connect, echo_at, register};
 use tests::{Agent, Datacenters, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn gateway(agent: &Agent) -> RunningProxy {
     let address = agent.address().port(8443).to_string();
@@ -20,7 +20,7 @@ fn services_of_two_datacenters_call_each_other_through_gateways() {
     let datacenters = Datacenters::start(&Program::ours(), &[1, 1], &["-hcl=primary_datacenter = \"dc1\""]);
     let (near, far) = (datacenters.server(1), datacenters.server(2));
     let roots = |agent: &Agent| agent.get_json("/v1/connect/ca/roots");
-    eventually("both datacenters to have the same authority", PATIENCE, || {
+    eventually("both datacenters to have the same authority", TIMEOUT, || {
         let (one, two) = (roots(near), roots(far));
         let is_same = one["ActiveRootID"] == two["ActiveRootID"] && one["TrustDomain"] == two["TrustDomain"];
         if is_same { Ok(()) } else { Err(format!("{one} {two}")) }
@@ -42,8 +42,8 @@ fn services_of_two_datacenters_call_each_other_through_gateways() {
 
     let _far_gateway = gateway(far);
     let near_gateway = gateway(near);
-    let open = eventually("web reaches db in the other datacenter", PATIENCE, || connect(address.port(9001)));
-    talk(&open, "through two gateways").expect("the connection is open");
+    let open = eventually("web reaches db in the other datacenter", TIMEOUT, || connect(address.port(9001)));
+    assert_echo(&open, "through two gateways").expect("the connection is open");
 
     drop(near_gateway);
     connect(address.port(9001)).expect_err("there is no other way");

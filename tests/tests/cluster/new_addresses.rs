@@ -13,8 +13,8 @@ const BEFORE_THE_NEXT_COMPARISON: Duration = Duration::from_secs(45);
 /// Returns the servers as seen by a client agent: catalog nodes, DNS responses and voters.
 fn known(client: &Agent, servers: &[Agent]) -> Result<Value, String> {
     let get = |path: &str| match client.request("GET", path, b"")? {
-        answer if answer.status == 200 => Ok(answer.json()),
-        answer => Err(answer.text()),
+        response if response.status == 200 => Ok(response.json()),
+        response => Err(response.text()),
     };
     let nodes = get("/v1/catalog/nodes?filter=Node!=client")?;
     let nodes: Vec<Value> = nodes
@@ -26,19 +26,19 @@ fn known(client: &Agent, servers: &[Agent]) -> Result<Value, String> {
         })
         .collect();
     let names = (1..=servers.len()).map(|number| format!("n{number}.node.consul A"));
-    let answers: Result<Vec<String>, String> =
-        names.map(|name| Question::parse(&name).ask(client.address().port(8600))).collect();
-    let answers: Vec<String> = answers?.iter().map(|answer| address_of(answer)).collect();
+    let responses: Result<Vec<String>, String> =
+        names.map(|name| Question::parse(&name).send_request(client.address().port(8600))).collect();
+    let responses: Vec<String> = responses?.iter().map(|response| address_of(response)).collect();
     let raft = get("/v1/operator/raft/configuration")?;
     let servers = raft["Servers"].as_array().into_iter().flatten().filter(|server| server["Voter"] == true);
     let mut voters: Vec<Value> = servers.map(|server| json!([server["Node"], server["Address"]])).collect();
     voters.sort_by_key(ToString::to_string);
-    Ok(json!({"nodes": nodes, "dns": answers, "voters": voters}))
+    Ok(json!({"nodes": nodes, "dns": responses, "voters": voters}))
 }
 
 /// Returns the address in the first answer record.
-fn address_of(answer: &str) -> String {
-    let line = answer.lines().find(|line| line.trim_start().starts_with("answer")).unwrap_or_default();
+fn address_of(response: &str) -> String {
+    let line = response.lines().find(|line| line.trim_start().starts_with("answer")).unwrap_or_default();
     line.rsplit(' ').next().unwrap_or_default().to_owned()
 }
 
@@ -56,7 +56,7 @@ fn wait_until_right(client: &Agent, servers: &[Agent], limit: Duration) {
 }
 
 /// Waits until every server has stored the client's address, which is the only one that remains valid.
-fn wait_until_kept(client: &Agent, servers: &[Agent]) {
+fn wait_until_stored(client: &Agent, servers: &[Agent]) {
     let address = client.address().port(8301).to_string();
     for server in servers {
         let file = server.data_dir().join("serf/local.snapshot");
@@ -73,14 +73,14 @@ fn catalog_dns_and_voters_follow_servers_that_all_move_at_once() {
     let join = format!("-retry-join={}", cluster.servers[0].address());
     let client = Agent::start(&Program::ours(), &["-node=client", &join]);
     wait_until_right(&client, &cluster.servers, Duration::from_secs(60));
-    wait_until_kept(&client, &cluster.servers);
+    wait_until_stored(&client, &cluster.servers);
     for server in &mut cluster.servers {
         server.kill();
     }
-    let began = std::time::Instant::now();
+    let started = std::time::Instant::now();
     for server in &mut cluster.servers {
         server.restart_at(LoopbackAddress::free());
     }
     wait_until_right(&client, &cluster.servers, BEFORE_THE_NEXT_COMPARISON);
-    println!("measured: all is right {:.2?} after the servers were started at new addresses", began.elapsed());
+    println!("measured: all is right {:.2?} after the servers were started at new addresses", started.elapsed());
 }

@@ -11,10 +11,10 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tests::jwt::Signer;
 use tests::pods::{Pod, pair};
-use tests::proxies::talk;
+use tests::proxies::assert_echo;
 use tests::{Agent, Program, eventually, http};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Management token.
 const ROOT: &str = "11111111-2222-4333-8444-555555555555";
 /// Address of a Kubernetes Service.
@@ -47,7 +47,7 @@ impl Part {
 }
 
 /// Sends a request with a token. Returns the status and the body.
-fn ask(agent: &Agent, token: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
+fn send_request(agent: &Agent, token: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let headers = [("X-Consul-Token", token)];
     let reply = http::request(agent.address().port(8500), method, path, &headers, body.as_bytes()).expect("a response");
@@ -56,7 +56,7 @@ fn ask(agent: &Agent, token: &str, method: &str, path: &str, body: &Value) -> (u
 
 /// Writes an object with the management token, and returns the response.
 fn put(agent: &Agent, path: &str, body: &Value) -> Value {
-    let (status, reply) = ask(agent, ROOT, "PUT", path, body);
+    let (status, reply) = send_request(agent, ROOT, "PUT", path, body);
     assert_eq!(status, 200, "PUT {path} {body}");
     reply
 }
@@ -119,8 +119,8 @@ fn pods_call_each_other_through_the_mesh_without_a_change() {
 
     register(&agent, &web, "web");
     register(&agent, &api, "api");
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = format!("-socket={}", folder.path().join("helper.sock").display());
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let socket = format!("-socket={}", dir.path().join("helper.sock").display());
     let _helper = Part::start(&agent, &["-helper", &socket]);
     let proxy = Part::start(&agent, &["-node=node", &socket]);
     // The proxy of the called pod connects to it, with the address of that pod.
@@ -128,10 +128,10 @@ fn pods_call_each_other_through_the_mesh_without_a_change() {
         (stream, seen) if seen == IpAddr::V4(api.address) => Ok(stream),
         (_, seen) => Err(format!("the server sees {seen}")),
     };
-    eventually("a connection through the mesh", PATIENCE, || by_mesh(&direct));
+    eventually("a connection through the mesh", TIMEOUT, || by_mesh(&direct));
     let by_service = by_mesh(&format!("{SERVICE}:80")).expect("the address of a Service");
     by_mesh(&format!("{}:9090", api.address)).expect("any port of the pod");
-    talk(&before, "still here").expect("connections from before are not interrupted");
+    assert_echo(&before, "still here").expect("connections from before are not interrupted");
 
     agent.put("/v1/connect/intentions/exact?source=web&destination=api", r#"{"Action": "deny"}"#);
     let mut byte = [0];
@@ -139,14 +139,14 @@ fn pods_call_each_other_through_the_mesh_without_a_change() {
     call(&web, &direct).map(drop).expect_err("an intention denies it");
 
     agent.put("/v1/connect/intentions/exact?source=web&destination=api", r#"{"Action": "allow"}"#);
-    let open = eventually("a connection through the mesh", PATIENCE, || by_mesh(&direct));
+    let open = eventually("a connection through the mesh", TIMEOUT, || by_mesh(&direct));
     std::thread::scope(|scope| {
         let stopping = scope.spawn(|| proxy.terminate());
-        eventually("connections to be plain again", PATIENCE, || match call(&web, &direct)? {
+        eventually("connections to be plain again", TIMEOUT, || match call(&web, &direct)? {
             (_, seen) if seen == IpAddr::V4(web.address) => Ok(()),
             (_, seen) => Err(format!("the server sees {seen}")),
         });
-        talk(&open, "still here").expect("an open connection may end in its own time");
+        assert_echo(&open, "still here").expect("an open connection may end in its own time");
         drop(open);
         stopping.join().expect("the proxy ends when its last connection has ended");
     });
@@ -162,22 +162,22 @@ fn connections_from_outside_of_the_mesh_can_be_refused() {
     let (before, _) = call(&outside, &direct).expect("a plain connection");
 
     register(&agent, &api, "api");
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary folder");
     let start = |node: &str| {
-        let socket = format!("-socket={}", folder.path().join(node).display());
+        let socket = format!("-socket={}", dir.path().join(node).display());
         let helper = Part::start(&agent, &["-helper", &socket, &format!("-node-address={node}"), "-refuse-plaintext"]);
         (helper, Part::start(&agent, &["-node=node", &socket]))
     };
     let joined = SocketAddr::new(api.address.into(), 15008);
     let (_helper, proxy) = start(&outside.address.to_string());
-    eventually("the pod to join", PATIENCE, || {
+    eventually("the pod to join", TIMEOUT, || {
         outside.inside(|| TcpStream::connect(joined)).map(drop).map_err(|error| error.to_string())
     });
     call(&outside, &direct).expect("the node can connect");
 
     // Another proxy takes over, for which the caller is not the node.
     let (_helper, other) = start("192.0.2.1");
-    let refusal = eventually("connections to be refused", PATIENCE, || match call(&outside, &direct) {
+    let refusal = eventually("connections to be refused", TIMEOUT, || match call(&outside, &direct) {
         Err(error) => Ok(error),
         Ok(_) => Err("the caller is connected".to_owned()),
     });
@@ -185,7 +185,7 @@ fn connections_from_outside_of_the_mesh_can_be_refused() {
     proxy.terminate();
     call(&outside, &direct).map(drop).expect_err("the other proxy still serves the pod");
     call(&api, "127.0.0.1:8080").expect("a connection within the pod");
-    talk(&before, "still here").expect("connections from before are not interrupted");
+    assert_echo(&before, "still here").expect("connections from before are not interrupted");
 
     other.terminate();
     call(&outside, &direct).expect("without a proxy, the pod accepts all connections");
@@ -217,8 +217,8 @@ fn a_pod_starts_when_its_connections_are_redirected() {
         "Node": "kubernetes", "Address": "127.0.0.1", "Service": {"Service": "kubernetes-mesh", "Tags": ["shop"]},
     });
     agent.put("/v1/catalog/register", &namespaces.to_string());
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let path = |name: &str| folder.path().join(name).display().to_string();
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let path = |name: &str| dir.path().join(name).display().to_string();
     let list = r#"{"cniVersion": "1.0.0", "name": "net", "plugins": [{"type": "bridge"}]}"#;
     // The last one is the socket of a proxy that has ended.
     for (name, content) in [("net.conflist", list), ("bridge", ""), ("plugin.sock", "")] {
@@ -227,7 +227,7 @@ fn a_pod_starts_when_its_connections_are_redirected() {
 
     let plugin = start_plugin(&web, &path("plugin.sock"));
     let socket = format!("-socket={}", path("helper.sock"));
-    let directories = ["cni-bin-dir", "cni-net-dir"].map(|flag| format!("-{flag}={}", folder.path().display()));
+    let directories = ["cni-bin-dir", "cni-net-dir"].map(|flag| format!("-{flag}={}", dir.path().display()));
     let plugin_socket = format!("-cni-socket={}", path("plugin.sock"));
     let _helper = Part::start(&agent, &["-helper", &socket, &directories[0], &directories[1], &plugin_socket]);
     let _proxy = Part::start(&agent, &["-node=node", &socket]);
@@ -237,7 +237,7 @@ fn a_pod_starts_when_its_connections_are_redirected() {
     assert_eq!(result, json!({"cniVersion": "1.0.0", "ips": []}), "that of the plugin before");
     let (_, seen) = call(&web, &format!("{}:8080", api.address)).expect("the first call");
     assert_eq!(seen, IpAddr::V4(api.address), "it goes through the mesh");
-    eventually("the plugin to be installed", PATIENCE, || {
+    eventually("the plugin to be installed", TIMEOUT, || {
         let list = std::fs::read_to_string(path("net.conflist")).map_err(|error| error.to_string())?;
         if list.contains("concord-mesh") { Ok(()) } else { Err(list) }
     });
@@ -251,9 +251,11 @@ fn with_acls() -> (Agent, Agent) {
     let server = Agent::server(&Program::ours(), &["-node=n1", &acl]);
     let client = Agent::start(&Program::ours(), &["-node=n2", &format!("-retry-join={}", server.address()), &acl]);
     client.wait_for_leader();
-    eventually("the management token", PATIENCE, || match ask(&client, ROOT, "GET", "/v1/agent/self", &Value::Null) {
-        (200, _) => Ok(()),
-        (status, _) => Err(format!("status {status}")),
+    eventually("the management token", TIMEOUT, || {
+        match send_request(&client, ROOT, "GET", "/v1/agent/self", &Value::Null) {
+            (200, _) => Ok(()),
+            (status, _) => Err(format!("status {status}")),
+        }
     });
     (server, client)
 }
@@ -279,7 +281,7 @@ fn rules(services: &[&str]) -> String {
 
 /// Returns the accessor IDs of the tokens that logins have created.
 fn logins(agent: &Agent) -> Vec<String> {
-    let (_, tokens) = ask(agent, ROOT, "GET", "/v1/acl/tokens?authmethod=mesh", &Value::Null);
+    let (_, tokens) = send_request(agent, ROOT, "GET", "/v1/acl/tokens?authmethod=mesh", &Value::Null);
     let accessors = tokens.as_array().expect("a list").iter().map(|token| token["AccessorID"].as_str());
     accessors.map(|accessor| accessor.expect("an ID").to_owned()).collect()
 }
@@ -291,14 +293,14 @@ fn a_node_proxy_logs_in_for_the_services_of_its_node() {
     let policy = allow_login(&server, &signer);
     let times = json!({"iat": 1_700_000_000, "exp": 4_000_000_000_u64});
     let claims = json!({"aud": ["mesh"], "iat": times["iat"], "exp": times["exp"], "kubernetes.io": {"node": {"name": "node.example"}}});
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let credential = folder.path().join("token");
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let credential = dir.path().join("token");
     std::fs::write(&credential, signer.sign(&claims)).expect("a file");
-    let socket = format!("-socket={}", folder.path().join("helper.sock").display());
+    let socket = format!("-socket={}", dir.path().join("helper.sock").display());
     let _helper = Part::start(&agent, &["-helper", &socket]);
     let file = format!("-bearer-token-file={}", credential.display());
     let proxy = Part::start(&agent, &["-node=node", &socket, "-login-method=mesh", &file]);
-    let first = eventually("a login", PATIENCE, || logins(&server).pop().ok_or_else(|| "no token".to_owned()));
+    let first = eventually("a login", TIMEOUT, || logins(&server).pop().ok_or_else(|| "no token".to_owned()));
 
     let allow = |services: &[&str]| {
         let changed = json!({"ID": policy, "Name": "node", "Rules": rules(services)});
@@ -309,7 +311,7 @@ fn a_node_proxy_logs_in_for_the_services_of_its_node() {
     allow(&["api"]);
     register(&server, &api, "api");
     let joined = SocketAddr::new(api.address.into(), 15008);
-    eventually("the first pod to join", PATIENCE, || {
+    eventually("the first pod to join", TIMEOUT, || {
         web.inside(|| TcpStream::connect(joined)).map(drop).map_err(|error| error.to_string())
     });
     // The permissions that the agent has cached for the token do not include this service.
@@ -326,19 +328,20 @@ fn a_node_proxy_logs_in_for_the_services_of_its_node() {
 
     let bearer = std::fs::read_to_string(&credential).expect("the file");
     let login = json!({"AuthMethod": "mesh", "BearerToken": bearer});
-    let (status, token) = ask(&server, "", "POST", "/v1/acl/login", &login);
+    let (status, token) = send_request(&server, "", "POST", "/v1/acl/login", &login);
     assert_eq!(status, 200, "{token}");
     let token = token["SecretID"].as_str().expect("a token");
-    let leaf =
-        |service: &str| ask(&server, token, "GET", &format!("/v1/agent/connect/ca/leaf/{service}"), &Value::Null).0;
+    let leaf = |service: &str| {
+        send_request(&server, token, "GET", &format!("/v1/agent/connect/ca/leaf/{service}"), &Value::Null).0
+    };
     assert_eq!((leaf("api"), leaf("db")), (200, 403));
-    assert_eq!(ask(&server, token, "POST", "/v1/acl/logout", &Value::Null).0, 200);
+    assert_eq!(send_request(&server, token, "POST", "/v1/acl/logout", &Value::Null).0, 200);
 
     // As after a restored snapshot.
-    ask(&server, ROOT, "DELETE", &format!("/v1/acl/token/{first}"), &Value::Null);
+    send_request(&server, ROOT, "DELETE", &format!("/v1/acl/token/{first}"), &Value::Null);
     put(&server, "/v1/connect/intentions/exact?source=web&destination=api", &json!({"Action": "deny"}));
-    eventually("another login", PATIENCE, || logins(&server).pop().ok_or_else(|| "no token".to_owned()));
-    eventually("the intention", PATIENCE, || {
+    eventually("another login", TIMEOUT, || logins(&server).pop().ok_or_else(|| "no token".to_owned()));
+    eventually("the intention", TIMEOUT, || {
         call(&web, &direct).err().ok_or_else(|| "the caller is connected".to_owned())
     });
     proxy.terminate();

@@ -7,26 +7,26 @@ use serde_json::{Value, json};
 use tests::dns::Question;
 use tests::{Agent, Cluster, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const MESH: &str = "-hcl=connect { enabled = true }";
 
 /// Sends a request, which must return status 200, and returns the body.
 fn send(agent: &Agent, method: &str, path: &str, body: &Value) -> Value {
     let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
-    let answer = agent.request(method, path, &body).unwrap_or_else(|error| panic!("{method} {path}: {error}"));
-    assert_eq!(answer.status, 200, "{method} {path}: {}", answer.text());
-    serde_json::from_slice(&answer.body).unwrap_or_default()
+    let response = agent.request(method, path, &body).unwrap_or_else(|error| panic!("{method} {path}: {error}"));
+    assert_eq!(response.status, 200, "{method} {path}: {}", response.text());
+    serde_json::from_slice(&response.body).unwrap_or_default()
 }
 
 /// Generates a peering token, once the cluster has a CA.
 fn token(agent: &Agent, name: &str) -> String {
     let body = json!({"PeerName": name, "Meta": {"env": "test"}}).to_string();
-    eventually("a peering token", PATIENCE, || {
-        let answer = agent.request("POST", "/v1/peering/token", body.as_bytes())?;
-        if answer.status != 200 {
-            return Err(answer.text());
+    eventually("a peering token", TIMEOUT, || {
+        let response = agent.request("POST", "/v1/peering/token", body.as_bytes())?;
+        if response.status != 200 {
+            return Err(response.text());
         }
-        Ok(answer.json()["PeeringToken"].as_str().expect("a token").to_owned())
+        Ok(response.json()["PeeringToken"].as_str().expect("a token").to_owned())
     })
 }
 
@@ -47,18 +47,22 @@ fn export(agent: &Agent, services: &[&str], peer: &str) {
 }
 
 fn wait_for_state(agent: &Agent, name: &str, state: &str) -> Value {
-    eventually(&format!("the state {state} of {name}"), PATIENCE, || {
-        let answer = agent.request("GET", &format!("/v1/peering/{name}"), b"")?;
-        if answer.status == 200 && answer.json()["State"] == state { Ok(answer.json()) } else { Err(answer.text()) }
+    eventually(&format!("the state {state} of {name}"), TIMEOUT, || {
+        let response = agent.request("GET", &format!("/v1/peering/{name}"), b"")?;
+        if response.status == 200 && response.json()["State"] == state {
+            Ok(response.json())
+        } else {
+            Err(response.text())
+        }
     })
 }
 
 /// Waits until a request for an imported service returns this number of instances.
 fn wait_for_rows(agent: &Agent, path: &str, count: usize) -> Value {
-    eventually(&format!("{count} rows of {path}"), PATIENCE, || {
-        let answer = agent.request("GET", path, b"")?;
-        let is_right = answer.status == 200 && answer.json().as_array().map(Vec::len) == Some(count);
-        if is_right { Ok(answer.json()) } else { Err(answer.text()) }
+    eventually(&format!("{count} rows of {path}"), TIMEOUT, || {
+        let response = agent.request("GET", path, b"")?;
+        let is_right = response.status == 200 && response.json().as_array().map(Vec::len) == Some(count);
+        if is_right { Ok(response.json()) } else { Err(response.text()) }
     })
 }
 
@@ -126,9 +130,9 @@ fn exported_services_are_found_in_the_other_cluster_until_the_peering_is_deleted
     send(&one, "DELETE", "/v1/peering/east", &Value::Null);
     wait_for_state(&other, "west", "TERMINATED");
     wait_for_rows(&other, "/v1/catalog/service/web?peer=west", 0);
-    eventually("the end of the peering", PATIENCE, || {
-        let answer = one.request("GET", "/v1/peering/east", b"")?;
-        if answer.status == 404 { Ok(()) } else { Err(answer.text()) }
+    eventually("the end of the peering", TIMEOUT, || {
+        let response = one.request("GET", "/v1/peering/east", b"")?;
+        if response.status == 404 { Ok(()) } else { Err(response.text()) }
     });
     assert_eq!(send(&one, "GET", "/v1/catalog/services?peer=east", &Value::Null), json!({}));
     let deleted = other.output_of(&["peering", "delete", "-name=west"]);
@@ -150,12 +154,12 @@ fn the_last_known_services_are_served_while_the_link_is_cut_and_it_returns_by_it
     one.servers[leader].kill();
     let alive = (leader + 1) % 3;
     one.servers[alive].wait_for_leader();
-    eventually("a write after the change of the leader", PATIENCE, || {
-        let answer = one.servers[alive].request("PUT", "/v1/kv/x", b"1")?;
-        if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
+    eventually("a write after the change of the leader", TIMEOUT, || {
+        let response = one.servers[alive].request("PUT", "/v1/kv/x", b"1")?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
     });
     register(&one.servers[alive], "web", "warning");
-    eventually("the new health", PATIENCE, || {
+    eventually("the new health", TIMEOUT, || {
         let rows = other.request("GET", "/v1/health/service/web?peer=west", b"")?.json();
         if rows[0]["Checks"][0]["Status"] == "warning" { Ok(()) } else { Err(rows.to_string()) }
     });
@@ -165,8 +169,8 @@ fn the_last_known_services_are_served_while_the_link_is_cut_and_it_returns_by_it
     wait_for_state(&other, "west", "FAILING");
     wait_for_rows(&other, "/v1/health/service/web?peer=west", 1);
     let question = Question::parse("web.service.west.peer.consul A");
-    let answer = question.ask(other.address().port(8600)).expect("an answer");
-    assert!(answer.contains("10.1.2.3"), "{answer}");
+    let response = question.send_request(other.address().port(8600)).expect("an answer");
+    assert!(response.contains("10.1.2.3"), "{response}");
 
     // Both clusters restart, and the peering must continue without intervention.
     other.restart();
@@ -175,9 +179,9 @@ fn the_last_known_services_are_served_while_the_link_is_cut_and_it_returns_by_it
     one.servers.iter_mut().for_each(Agent::restart);
     one.servers[0].wait_for_leader();
     wait_for_state(&other, "west", "ACTIVE");
-    eventually("a write after the start", PATIENCE, || {
-        let answer = one.servers[0].request("PUT", "/v1/kv/x", b"2")?;
-        if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
+    eventually("a write after the start", TIMEOUT, || {
+        let response = one.servers[0].request("PUT", "/v1/kv/x", b"2")?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
     });
     register(&one.servers[0], "web", "passing");
     wait_for_rows(&other, "/v1/health/service/web?peer=west&passing", 1);
@@ -192,12 +196,12 @@ fn commands_peer_two_clusters_and_delete_the_peering() {
     let one = Agent::server(&Program::ours(), &["-datacenter=dc1", "-node=a", MESH]);
     let other = Agent::server(&Program::ours(), &["-datacenter=dc2", "-node=b", MESH]);
     assert_eq!(one.output_of(&["peering", "list"]), "There are no peering connections.\n");
-    let token = eventually("a token", PATIENCE, || {
+    let token = eventually("a token", TIMEOUT, || {
         let output = one.command(&["peering", "generate-token", "-name=east", "-meta=env=test", "-format=json"]);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let made: Value =
+        let created: Value =
             serde_json::from_str(&text).map_err(|_| String::from_utf8_lossy(&output.stderr).into_owned())?;
-        made["PeeringToken"].as_str().map(str::to_owned).ok_or(text)
+        created["PeeringToken"].as_str().map(str::to_owned).ok_or(text)
     });
     let established = other.output_of(&["peering", "establish", "-name=west", &format!("-peering-token={token}")]);
     assert_eq!(established, "Successfully established peering connection with west\n");
@@ -206,7 +210,7 @@ fn commands_peer_two_clusters_and_delete_the_peering() {
 
     let read = one.output_of(&["peering", "read", "-name=east"]);
     for line in ["Name:         east", "State:        ACTIVE", "    env=test", "Imported Services: 0"] {
-        assert!(read.lines().any(|shown| shown == line), "{line}: {read}");
+        assert!(read.lines().any(|rendered| rendered == line), "{line}: {read}");
     }
     let json: Value = serde_json::from_str(&other.output_of(&["peering", "list", "-format=json"])).expect("JSON");
     assert_eq!((&json[0]["Name"], &json[0]["State"]), (&json!("west"), &json!("ACTIVE")));
@@ -224,8 +228,8 @@ fn commands_peer_two_clusters_and_delete_the_peering() {
     let found = send(&other, "GET", "/v1/query/web/execute", &Value::Null);
     assert_eq!((&found["PeerName"], &found["Failovers"]), (&json!("west"), &json!(2)));
     assert_eq!(found["Nodes"][0]["Node"]["Address"], "10.1.2.3");
-    let answer = Question::parse("web.query.consul A").ask(other.address().port(8600)).expect("an answer");
-    assert!(answer.contains("10.1.2.3"), "{answer}");
+    let response = Question::parse("web.query.consul A").send_request(other.address().port(8600)).expect("an answer");
+    assert!(response.contains("10.1.2.3"), "{response}");
 
     let deleted = other.output_of(&["peering", "delete", "-name=west"]);
     assert_eq!(deleted, "Successfully submitted peering connection, west, for deletion\n");

@@ -5,10 +5,10 @@ use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use serde_json::json;
-use tests::proxies::{RunningProxy, connect, echo_at, http_at, register, talk};
+use tests::proxies::{RunningProxy, assert_echo, connect, echo_at, http_at, register};
 use tests::{Agent, Program, eventually, http};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Number of concurrent connections of the tests with many.
 const CONNECTIONS: usize = 100;
@@ -44,44 +44,44 @@ fn until_closed(mut stream: &TcpStream) {
 fn an_intention_closes_the_connections_that_it_denies_and_no_others() {
     let (agent, _proxies) = mesh();
     let address = agent.address();
-    let by_web = eventually("web reaches db", PATIENCE, || connect(address.port(9001)));
-    let by_other = eventually("other reaches db", PATIENCE, || connect(address.port(9002)));
+    let by_web = eventually("web reaches db", TIMEOUT, || connect(address.port(9001)));
+    let by_other = eventually("other reaches db", TIMEOUT, || connect(address.port(9002)));
 
     set_intention(&agent, "deny");
     until_closed(&by_web);
-    talk(&by_other, "still here").expect("the connection of another caller stays open");
+    assert_echo(&by_other, "still here").expect("the connection of another caller stays open");
     connect(address.port(9001)).expect_err("a new connection is refused");
 
     set_intention(&agent, "allow");
-    eventually("web reaches db again", PATIENCE, || connect(address.port(9001)));
+    eventually("web reaches db again", TIMEOUT, || connect(address.port(9001)));
 }
 
 #[test]
 fn a_changed_listener_keeps_its_port() {
     let (agent, _proxies) = mesh();
     let address = agent.address();
-    let open = eventually("web reaches db", PATIENCE, || connect(address.port(9001)));
+    let open = eventually("web reaches db", TIMEOUT, || connect(address.port(9001)));
     for (port, name) in [(5001, "second"), (5002, "third"), (5003, "fourth")] {
         http_at(address.port(port), name);
         register(&agent, "db", port, 21000, &[]);
-        eventually("web reaches the new port of db", PATIENCE, || {
+        eventually("web reaches the new port of db", TIMEOUT, || {
             // The first service never ends its response.
             let text = http::request_within(Duration::from_secs(2), address.port(9001), "GET", "/", b"")?.text();
             if text.starts_with(name) { Ok(()) } else { Err(text) }
         });
     }
-    talk(&open, "still here").expect("a connection of the first listener stays open");
+    assert_echo(&open, "still here").expect("a connection of the first listener stays open");
 }
 
 #[test]
 fn a_stopping_proxy_loses_no_byte_of_open_connections() {
     let (agent, mut proxies) = mesh();
     let address = agent.address();
-    drop(eventually("web reaches db", PATIENCE, || connect(address.port(9001))));
+    drop(eventually("web reaches db", TIMEOUT, || connect(address.port(9001))));
     let connected = |_| connect(address.port(9001)).expect("a connection");
     let streams: Vec<TcpStream> = (0..CONNECTIONS).map(connected).collect();
     proxies[0].terminate();
-    eventually("it accepts no more connections", PATIENCE, || match TcpStream::connect(address.port(21000)) {
+    eventually("it accepts no more connections", TIMEOUT, || match TcpStream::connect(address.port(21000)) {
         Ok(_) => Err("it listens".to_owned()),
         Err(_) => Ok(()),
     });
@@ -114,8 +114,8 @@ fn send_and_receive(stream: &TcpStream, count: usize) {
 fn idle_silent_and_slow_clients_do_not_affect_others() {
     let (agent, _proxies) = mesh();
     let address = agent.address();
-    let first = eventually("web reaches db", PATIENCE, || connect(address.port(9001)));
-    eventually("other reaches db", PATIENCE, || connect(address.port(9002)));
+    let first = eventually("web reaches db", TIMEOUT, || connect(address.port(9001)));
+    eventually("other reaches db", TIMEOUT, || connect(address.port(9002)));
     let idle: Vec<TcpStream> = (0..1000).map(|_| connect(address.port(9001)).expect("a connection")).collect();
     // These never begin the TLS handshake.
     let silent: Vec<TcpStream> =
@@ -125,7 +125,7 @@ fn idle_silent_and_slow_clients_do_not_affect_others() {
     let mut slow = &first;
     slow.set_nonblocking(true).expect("a socket option");
     let mut sent = 0;
-    eventually("all buffers are full", PATIENCE, || match slow.write(&[7; 64 << 10]) {
+    eventually("all buffers are full", TIMEOUT, || match slow.write(&[7; 64 << 10]) {
         Ok(count) => {
             sent += count;
             Err(format!("{sent} bytes"))
@@ -134,8 +134,8 @@ fn idle_silent_and_slow_clients_do_not_affect_others() {
         Err(error) => panic!("the connection broke after {sent} bytes: {error}"),
     });
     let by_other = connect(address.port(9002)).expect("another caller is served");
-    talk(&by_other, "hello").expect("another caller is served");
-    talk(&idle[0], "still here").expect("an idle connection stays open");
+    assert_echo(&by_other, "hello").expect("another caller is served");
+    assert_echo(&idle[0], "still here").expect("an idle connection stays open");
 
     slow.set_nonblocking(false).expect("a socket option");
     slow.shutdown(Shutdown::Write).expect("the connection is open");
@@ -149,8 +149,8 @@ fn idle_silent_and_slow_clients_do_not_affect_others() {
 fn a_proxy_reports_its_connections() {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
     let address = agent.address();
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let log = folder.path().join("access.log");
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let log = dir.path().join("access.log");
     let logs = json!({"Enabled": true, "Type": "file", "Path": log});
     let defaults = json!({"Kind": "proxy-defaults", "Name": "global", "AccessLogs": logs});
     agent.put("/v1/config", &defaults.to_string());
@@ -164,14 +164,14 @@ fn a_proxy_reports_its_connections() {
     agent.put("/v1/agent/service/register", &web.to_string());
     let start = |id: &&str| RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for", id, "-log-level=err"]);
     let _proxies: Vec<RunningProxy> = ["db", "web"].iter().map(start).collect();
-    let stream = eventually("web reaches db", PATIENCE, || connect(address.port(9001)));
-    talk(&stream, "hello").expect("the connection is open");
+    let stream = eventually("web reaches db", TIMEOUT, || connect(address.port(9001)));
+    assert_echo(&stream, "hello").expect("the connection is open");
 
-    let answer = tests::http::request(address.port(9102), "GET", "/metrics", &[], b"").expect("metrics").text();
+    let response = tests::http::request(address.port(9102), "GET", "/metrics", &[], b"").expect("metrics").text();
     let has = |name: &str, part: &str, wanted: fn(f64) -> bool| {
-        let line = answer.lines().find(|line| line.starts_with(name) && line.contains(part));
+        let line = response.lines().find(|line| line.starts_with(name) && line.contains(part));
         let value = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
-        assert!(value.is_some_and(wanted), "{name} {part} in\n{answer}");
+        assert!(value.is_some_and(wanted), "{name} {part} in\n{response}");
     };
     has("envoy_tcp_downstream_cx_active{", "consul_upstream_service=\"db\"", |count| count >= 1.0);
     has("envoy_tcp_downstream_cx_rx_bytes_total{", "consul_upstream_service=\"db\"", |bytes| bytes >= 5.0);
@@ -179,7 +179,7 @@ fn a_proxy_reports_its_connections() {
 
     set_intention(&agent, "deny");
     until_closed(&stream);
-    eventually("both proxies to log the connection", PATIENCE, || {
+    eventually("both proxies to log the connection", TIMEOUT, || {
         let text = std::fs::read_to_string(&log).map_err(|error| error.to_string())?;
         let lines = text.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).expect("a line of JSON"));
         let of = |cluster: &str| {

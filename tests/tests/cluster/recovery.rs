@@ -8,7 +8,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tests::{Agent, Cluster, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts three servers with a key and kills two of them.
 fn lost() -> Cluster {
@@ -16,10 +16,10 @@ fn lost() -> Cluster {
     let leader = cluster.leader();
     assert_eq!(cluster.servers[leader].put("/v1/kv/kept", "acknowledged").trim(), "true");
     for server in &cluster.servers {
-        eventually("the write on everyone's disk", PATIENCE, || {
+        eventually("the write on everyone's disk", TIMEOUT, || {
             match server.request("GET", "/v1/kv/kept?stale&raw", b"")? {
-                answer if answer.text() == "acknowledged" => Ok(()),
-                answer => Err(answer.text()),
+                response if response.text() == "acknowledged" => Ok(()),
+                response => Err(response.text()),
             }
         });
     }
@@ -42,12 +42,12 @@ fn entry(agent: &Agent) -> String {
 
 fn works_alone(agent: &Agent) {
     agent.wait_for_leader();
-    eventually("a write", PATIENCE, || match agent.request("PUT", "/v1/kv/after", b"1")? {
-        answer if answer.status == 200 => Ok(()),
-        answer => Err(answer.text()),
+    eventually("a write", TIMEOUT, || match agent.request("PUT", "/v1/kv/after", b"1")? {
+        response if response.status == 200 => Ok(()),
+        response => Err(response.text()),
     });
-    let kept = agent.request("GET", "/v1/kv/kept?raw&consistent", b"").expect("an answer");
-    assert_eq!(kept.text(), "acknowledged");
+    let retained = agent.request("GET", "/v1/kv/kept?raw&consistent", b"").expect("an answer");
+    assert_eq!(retained.text(), "acknowledged");
     let configuration = agent.get_json("/v1/operator/raft/configuration");
     assert_eq!(configuration["Servers"].as_array().map(Vec::len), Some(1), "{configuration}");
 }
@@ -94,10 +94,10 @@ fn the_command_shows_first_and_then_recovers_every_server_that_remains() {
     let (first, rest) = cluster.servers.split_at_mut(1);
     let (one, other) = (&mut first[0], &mut rest[0]);
     let peers = [&*one, &*other].map(|agent| format!("-peer={}@{}", node_id(agent), agent.address().port(8300)));
-    let folder = |agent: &Agent| format!("-data-dir={}", agent.data_dir().display());
+    let dir = |agent: &Agent| format!("-data-dir={}", agent.data_dir().display());
     let recover = |agent: &Agent, more: &[&str]| {
-        let folder = folder(agent);
-        let output = agent.command(&[&["operator", "raft", "recover", &*folder], more].concat());
+        let dir = dir(agent);
+        let output = agent.command(&[&["operator", "raft", "recover", &*dir], more].concat());
         let text = [output.stdout, output.stderr].concat();
         (output.status.success(), String::from_utf8_lossy(&text).into_owned())
     };
@@ -128,11 +128,11 @@ fn the_command_shows_first_and_then_recovers_every_server_that_remains() {
     other.restart();
     for agent in [&*one, &*other] {
         agent.wait_for_leader();
-        let kept = eventually("the key", PATIENCE, || match agent.request("GET", "/v1/kv/kept?raw", b"")? {
-            answer if answer.status == 200 => Ok(answer.text()),
-            answer => Err(answer.text()),
+        let retained = eventually("the key", TIMEOUT, || match agent.request("GET", "/v1/kv/kept?raw", b"")? {
+            response if response.status == 200 => Ok(response.text()),
+            response => Err(response.text()),
         });
-        assert_eq!(kept, "acknowledged");
+        assert_eq!(retained, "acknowledged");
         let configuration = agent.get_json("/v1/operator/raft/configuration");
         assert_eq!(configuration["Servers"].as_array().map(Vec::len), Some(2), "{configuration}");
     }

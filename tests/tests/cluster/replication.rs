@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tests::{Agent, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const ROOT: &str = "4d1b7c0e-7e0b-4b6a-9a3e-000000000001";
 /// Secret IDs of tokens created during the tests.
 const GLOBAL: &str = "4d1b7c0e-7e0b-4b6a-9a3e-000000000002";
@@ -28,25 +28,25 @@ fn start(datacenter: &str, primary: Option<&Agent>, copies_tokens: bool) -> Agen
     Agent::server(&Program::ours(), &arguments)
 }
 
-fn ask(agent: &Agent, secret: &str, (method, path): (&str, &str), body: &str) -> (u16, String) {
+fn send_request(agent: &Agent, secret: &str, (method, path): (&str, &str), body: &str) -> (u16, String) {
     let headers = [("X-Consul-Token", secret)];
-    let answer = tests::http::request(agent.address().port(8500), method, path, &headers, body.as_bytes());
-    let answer = answer.expect("an answer");
-    (answer.status, answer.text())
+    let response = tests::http::request(agent.address().port(8500), method, path, &headers, body.as_bytes());
+    let response = response.expect("an answer");
+    (response.status, response.text())
 }
 
 /// Waits for a response with this status that contains the text. Returns the elapsed time.
 fn until(agent: &Agent, secret: &str, what: (&str, &str), status: u16, text: &str) -> Duration {
     let started = Instant::now();
-    eventually(&format!("{status} {text} from {what:?}"), PATIENCE, || {
-        let found = ask(agent, secret, what, BODY);
+    eventually(&format!("{status} {text} from {what:?}"), TIMEOUT, || {
+        let found = send_request(agent, secret, what, BODY);
         if found.0 == status && found.1.contains(text) { Ok(()) } else { Err(format!("{found:?}")) }
     });
     started.elapsed()
 }
 
-fn made(agent: &Agent, path: &str, body: &Value) -> Value {
-    let (status, text) = ask(agent, ROOT, ("PUT", path), &body.to_string());
+fn created(agent: &Agent, path: &str, body: &Value) -> Value {
+    let (status, text) = send_request(agent, ROOT, ("PUT", path), &body.to_string());
     assert_eq!(status, 200, "{path}: {text}");
     serde_json::from_str(&text).expect("JSON")
 }
@@ -64,19 +64,19 @@ fn rights_and_settings_are_those_of_the_primary_datacenter() {
     // Created in one datacenter, written in the primary, and replicated to all.
     let rules =
         |right: &str| json!({"Name": "app", "Rules": format!("key_prefix \"app/\" {{ policy = \"{right}\" }}")});
-    let policy = made(&copying, "/v1/acl/policy", &rules("write"));
-    let token = made(&asking, "/v1/acl/token", &json!({"SecretID": GLOBAL, "Policies": [{"Name": "app"}]}));
-    assert_eq!(ask(&primary, GLOBAL, ("PUT", "/v1/kv/app/a"), "x"), (200, "true".to_owned()));
+    let policy = created(&copying, "/v1/acl/policy", &rules("write"));
+    let token = created(&asking, "/v1/acl/token", &json!({"SecretID": GLOBAL, "Policies": [{"Name": "app"}]}));
+    assert_eq!(send_request(&primary, GLOBAL, ("PUT", "/v1/kv/app/a"), "x"), (200, "true".to_owned()));
     for other in others {
         until(other, GLOBAL, ("PUT", "/v1/kv/app/a"), 200, "true");
-        assert_eq!(ask(other, GLOBAL, ("PUT", "/v1/kv/b"), "x").0, 403);
-        assert_eq!(ask(other, "", ("PUT", "/v1/kv/app/a"), "x").0, 403);
+        assert_eq!(send_request(other, GLOBAL, ("PUT", "/v1/kv/b"), "x").0, 403);
+        assert_eq!(send_request(other, "", ("PUT", "/v1/kv/app/a"), "x").0, 403);
     }
 
     // Revoked permissions must soon be revoked in all datacenters (CVE-2020-12797).
     let mut weaker = rules("read");
     weaker["ID"] = policy["ID"].clone();
-    made(&primary, &format!("/v1/acl/policy/{}", policy["ID"].as_str().expect("an id")), &weaker);
+    created(&primary, &format!("/v1/acl/policy/{}", policy["ID"].as_str().expect("an id")), &weaker);
     for other in others {
         let took = until(other, GLOBAL, ("PUT", "/v1/kv/app/a"), 403, "Permission denied");
         println!("measured: a changed policy held in another datacenter after {took:?}");
@@ -84,20 +84,20 @@ fn rights_and_settings_are_those_of_the_primary_datacenter() {
 
     // Local tokens must only be valid in their datacenter (CVE-2020-13170), also when a request is forwarded.
     let local = json!({"SecretID": LOCAL, "Local": true, "Policies": [{"Name": "global-management"}]});
-    made(&primary, "/v1/acl/token", &local);
+    created(&primary, "/v1/acl/token", &local);
     for other in others {
-        assert_eq!(ask(other, LOCAL, ("GET", "/v1/kv/app/a"), "").0, 403);
-        assert_eq!(ask(&primary, LOCAL, ("GET", "/v1/kv/app/a?dc=dc2"), "").0, 403);
+        assert_eq!(send_request(other, LOCAL, ("GET", "/v1/kv/app/a"), "").0, 403);
+        assert_eq!(send_request(&primary, LOCAL, ("GET", "/v1/kv/app/a?dc=dc2"), "").0, 403);
     }
     for (path, body, error) in [
         ("/v1/acl/token", local.to_string(), "Local tokens are disabled"),
         ("/v1/acl/auth-method", BODY.to_owned(), "Token replication is required for auth methods to function"),
     ] {
-        assert_eq!(ask(&asking, ROOT, ("PUT", path), &body), (500, error.to_owned()));
+        assert_eq!(send_request(&asking, ROOT, ("PUT", path), &body), (500, error.to_owned()));
     }
 
-    made(&copying, "/v1/config", &json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http"}));
-    let (status, text) = ask(
+    created(&copying, "/v1/config", &json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http"}));
+    let (status, text) = send_request(
         &asking,
         ROOT,
         ("POST", "/v1/connect/intentions"),
@@ -109,18 +109,18 @@ fn rights_and_settings_are_those_of_the_primary_datacenter() {
         until(agent, ROOT, ("GET", "/v1/connect/intentions"), 200, "\"deny\"");
     }
     for (agent, kind) in [(&copying, "tokens"), (&asking, "policies")] {
-        let (_, text) = ask(agent, ROOT, ("GET", "/v1/acl/replication"), "");
+        let (_, text) = send_request(agent, ROOT, ("GET", "/v1/acl/replication"), "");
         let state: Value = serde_json::from_str(&text).expect("JSON");
-        let shown = (&state["Enabled"], &state["Running"], &state["SourceDatacenter"], &state["ReplicationType"]);
-        assert_eq!(shown, (&json!(true), &json!(true), &json!("dc1"), &json!(kind)), "{text}");
+        let rendered = (&state["Enabled"], &state["Running"], &state["SourceDatacenter"], &state["ReplicationType"]);
+        assert_eq!(rendered, (&json!(true), &json!(true), &json!("dc1"), &json!(kind)), "{text}");
     }
 
     // While the primary is unreachable, existing permissions remain valid, and changes are refused with the reason.
     primary.kill();
     for other in others {
         until(other, ROOT, ("PUT", "/v1/acl/policy"), 500, "No path to datacenter dc1: server");
-        assert_eq!(ask(other, GLOBAL, ("GET", "/v1/kv/app/a?raw"), ""), (200, BODY.to_owned()));
-        let (_, text) = ask(other, ROOT, ("GET", "/v1/operator/replication"), "");
+        assert_eq!(send_request(other, GLOBAL, ("GET", "/v1/kv/app/a?raw"), ""), (200, BODY.to_owned()));
+        let (_, text) = send_request(other, ROOT, ("GET", "/v1/operator/replication"), "");
         let state: Value = serde_json::from_str(&text).expect("JSON");
         assert_eq!(state["PrimaryDatacenter"], "dc1", "{text}");
     }
@@ -144,7 +144,7 @@ fn keys_are_replicated_in_one_direction_and_resumed() {
     let mut copy = Agent::server(&Program::ours(), &["-datacenter=dc2", &join, copied]);
     let keys = |agent: &Agent| agent.request("GET", "/v1/kv/app/?keys", b"").expect("an answer").text();
     let until_like = |copy: &Agent| {
-        eventually("the keys of the source", PATIENCE, || {
+        eventually("the keys of the source", TIMEOUT, || {
             if keys(copy) == keys(&source) { Ok(()) } else { Err(keys(copy)) }
         });
     };
@@ -161,8 +161,8 @@ fn keys_are_replicated_in_one_direction_and_resumed() {
     copy.wait_for_leader();
     until_like(&copy);
     assert_eq!(copy.get_json("/v1/kv/app/first"), first);
-    let shown = copy.output_of(&["operator", "replication"]);
-    assert!(shown.contains("kv/app/") && shown.contains("dc1"), "{shown}");
+    let rendered = copy.output_of(&["operator", "replication"]);
+    assert!(rendered.contains("kv/app/") && rendered.contains("dc1"), "{rendered}");
     let own = copy.output_of(&["operator", "replication", "-datacenter=dc1"]);
     assert!(own.contains("copies nothing"), "{own}");
 }

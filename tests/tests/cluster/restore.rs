@@ -17,20 +17,20 @@ use rand::Rng as _;
 use serde_json::Value;
 use tests::{Agent, Cluster, LoopbackAddress, Program, eventually, http};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Length in bytes of an incompressible value, below the limit for values.
 const BIG: usize = 400_000;
 const ROOT: &str = "11111111-2222-4333-8444-555555555555";
 
 fn put(agent: &Agent, key: &str, value: &[u8]) {
-    let answer = agent.request("PUT", &format!("/v1/kv/{key}"), value).expect("an answer");
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    let response = agent.request("PUT", &format!("/v1/kv/{key}"), value).expect("an answer");
+    assert_eq!(response.status, 200, "{}", response.text());
 }
 
 fn keys(agent: &Agent, options: &str) -> Value {
     match agent.request("GET", &format!("/v1/kv/?keys{options}"), b"") {
-        Ok(answer) if answer.status == 200 => answer.json(),
-        Ok(answer) => answer.text().into(),
+        Ok(response) if response.status == 200 => response.json(),
+        Ok(response) => response.text().into(),
         Err(error) => error.into(),
     }
 }
@@ -50,10 +50,10 @@ fn large_archive(agent: &Agent, count: usize) -> Vec<u8> {
 
 /// Checks that all servers have the same keys and entries.
 fn same_everywhere(cluster: &Cluster) -> Value {
-    eventually("all servers to agree", PATIENCE, || {
+    eventually("all servers to agree", TIMEOUT, || {
         let read = |server: &Agent| {
-            let answer = server.request("GET", "/v1/kv/?recurse&stale", b"")?;
-            Ok::<_, String>((answer.status, hex(sha256(&answer.body)), keys(server, "&stale")))
+            let response = server.request("GET", "/v1/kv/?recurse&stale", b"")?;
+            Ok::<_, String>((response.status, hex(sha256(&response.body)), keys(server, "&stale")))
         };
         let states = cluster.servers.iter().map(read).collect::<Result<Vec<_>, _>>()?;
         let is_same = states.windows(2).all(|two| two[0] == two[1]);
@@ -82,9 +82,9 @@ fn write_until(stop: &AtomicBool, agent: &Agent, done: &AtomicU64) -> usize {
     let mut index = 0;
     while !stop.load(Ordering::Relaxed) {
         match agent.request("PUT", "/v1/kv/load", b"x") {
-            Ok(answer) if answer.status == 200 => drop(done.fetch_add(1, Ordering::Relaxed)),
-            Ok(answer) => {
-                assert!(answer.status == 500 && !answer.text().trim().is_empty(), "{answer:?}");
+            Ok(response) if response.status == 200 => drop(done.fetch_add(1, Ordering::Relaxed)),
+            Ok(response) => {
+                assert!(response.status == 500 && !response.text().trim().is_empty(), "{response:?}");
                 refused += 1;
             }
             Err(error) => panic!("no answer to a write: {error}"),
@@ -116,19 +116,19 @@ fn writers_and_watchers_continue_during_a_restore() {
             .collect();
         let writers: Vec<_> =
             cluster.servers.iter().map(|server| scope.spawn(|| write_until(&stop, server, &done))).collect();
-        eventually("some writes", PATIENCE, || {
+        eventually("some writes", TIMEOUT, || {
             if done.load(Ordering::Relaxed) > 10 { Ok(()) } else { Err("not yet".to_owned()) }
         });
         let restored = cluster.servers[follower].request("PUT", "/v1/snapshot", &archive).expect("an answer");
         assert_eq!(restored.status, 200, "{}", restored.text());
         let at = done.load(Ordering::Relaxed);
-        eventually("writes after the restore", PATIENCE, || {
+        eventually("writes after the restore", TIMEOUT, || {
             if done.load(Ordering::Relaxed) > at + 10 { Ok(()) } else { Err("not yet".to_owned()) }
         });
         stop.store(true, Ordering::Relaxed);
         for waiting in waiting {
-            let answer = waiting.join().expect("it got an answer");
-            assert!(answer.index() > before, "{} after {before}: {}", answer.index(), answer.status);
+            let response = waiting.join().expect("it got an answer");
+            assert!(response.index() > before, "{} after {before}: {}", response.index(), response.status);
         }
         for writer in writers {
             writer.join().expect("every write was answered");
@@ -157,14 +157,14 @@ fn a_leader_that_is_killed_in_the_middle_leaves_the_state_whole() {
         let archive = archive.clone();
         move || http::request(address.port(8500), "PUT", "/v1/snapshot", &[], &archive)
     });
-    eventually("the restore to begin", PATIENCE, || {
+    eventually("the restore to begin", TIMEOUT, || {
         let log = cluster.servers[leader].log();
         if log.contains("restoring a snapshot") { Ok(()) } else { Err("not yet".to_owned()) }
     });
     cluster.servers[leader].kill();
-    let answer = uploading.join().expect("it ends").expect("an answer");
-    if answer.status != 200 {
-        assert!(answer.status == 500 && !answer.text().trim().is_empty(), "{answer:?}");
+    let response = uploading.join().expect("it ends").expect("an answer");
+    if response.status != 200 {
+        assert!(response.status == 500 && !response.text().trim().is_empty(), "{response:?}");
     }
     cluster.servers[leader].restart();
     let _ = cluster.leader();
@@ -175,10 +175,10 @@ fn a_leader_that_is_killed_in_the_middle_leaves_the_state_whole() {
     let keys = same_everywhere(&cluster);
     assert!(is_whole(&keys), "{keys}");
     let now = cluster.leader();
-    let again = eventually("the next restore", PATIENCE, || {
+    let again = eventually("the next restore", TIMEOUT, || {
         match cluster.servers[now].request("PUT", "/v1/snapshot", &archive)? {
-            answer if answer.status == 200 => Ok(answer),
-            answer => Err(answer.text()),
+            response if response.status == 200 => Ok(response),
+            response => Err(response.text()),
         }
     });
     assert_eq!(again.status, 200);
@@ -189,32 +189,32 @@ fn a_leader_that_is_killed_in_the_middle_leaves_the_state_whole() {
 fn a_revoked_token_cannot_complete_a_restore() {
     let config = format!(r#"-hcl=acl {{ enabled = true default_policy = "deny" tokens {{ master = "{ROOT}" }} }}"#);
     let agent = Agent::server(&Program::ours(), &["-node=n1", &config]);
-    let ask = |method: &str, path: &str, body: &[u8]| {
+    let send_request = |method: &str, path: &str, body: &[u8]| {
         http::request(agent.address().port(8500), method, path, &[("X-Consul-Token", ROOT)], body).expect("an answer")
     };
-    eventually("the root token", PATIENCE, || match ask("PUT", "/v1/kv/kept", b"1") {
-        answer if answer.status == 200 => Ok(()),
-        answer => Err(answer.text()),
+    eventually("the root token", TIMEOUT, || match send_request("PUT", "/v1/kv/kept", b"1") {
+        response if response.status == 200 => Ok(()),
+        response => Err(response.text()),
     });
     let mut value = vec![0; BIG];
     for number in 0..6 {
         rand::rng().fill(&mut value[..]);
-        assert_eq!(ask("PUT", &format!("/v1/kv/big/{number}"), &value).status, 200);
+        assert_eq!(send_request("PUT", &format!("/v1/kv/big/{number}"), &value).status, 200);
     }
-    let archive = ask("GET", "/v1/snapshot", b"").body;
-    assert_eq!(ask("DELETE", "/v1/kv/big/?recurse", b"").status, 200);
-    let made = ask("PUT", "/v1/acl/token", br#"{"Policies": [{"Name": "global-management"}]}"#).json();
-    let text = |name: &str| made[name].as_str().expect("a text").to_owned();
+    let archive = send_request("GET", "/v1/snapshot", b"").body;
+    assert_eq!(send_request("DELETE", "/v1/kv/big/?recurse", b"").status, 200);
+    let created = send_request("PUT", "/v1/acl/token", br#"{"Policies": [{"Name": "global-management"}]}"#).json();
+    let text = |name: &str| created[name].as_str().expect("a text").to_owned();
     let mut stream = upload(agent.address(), archive.len(), &text("SecretID"), &archive[..archive.len() / 2]);
-    assert_eq!(ask("DELETE", &format!("/v1/acl/token/{}", text("AccessorID")), b"").status, 200);
+    assert_eq!(send_request("DELETE", &format!("/v1/acl/token/{}", text("AccessorID")), b"").status, 200);
     // The agent may not accept the rest.
     let _ = stream.write_all(&archive[archive.len() / 2..]);
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).expect("an answer");
-    let answer = http::parse(&answer).expect("an answer");
-    assert_eq!(answer.status, 403, "{}", answer.text());
-    assert!(answer.text().contains("ACL not found"), "{}", answer.text());
-    assert_eq!(ask("GET", "/v1/kv/?keys", b"").json(), serde_json::json!(["kept"]));
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).expect("an answer");
+    let response = http::parse(&response).expect("an answer");
+    assert_eq!(response.status, 403, "{}", response.text());
+    assert!(response.text().contains("ACL not found"), "{}", response.text());
+    assert_eq!(send_request("GET", "/v1/kv/?keys", b"").json(), serde_json::json!(["kept"]));
 }
 
 /// Returns a tar entry; the `kind` of regular files is `0`.
@@ -342,9 +342,9 @@ fn hostile_archives_are_refused_with_their_reason_and_cost_nothing() {
     let memory = peak(&agent);
     let mut wrong = Vec::new();
     for (what, bytes, reason) in hostile(&archive) {
-        let answer = agent.request("PUT", "/v1/snapshot", &bytes).expect("an answer");
-        if answer.status != 500 || !answer.text().contains(reason) {
-            wrong.push(format!("{what}: {} {}", answer.status, answer.text()));
+        let response = agent.request("PUT", "/v1/snapshot", &bytes).expect("an answer");
+        if response.status != 500 || !response.text().contains(reason) {
+            wrong.push(format!("{what}: {} {}", response.status, response.text()));
         }
         assert_eq!(agent.get_json("/v1/kv/?recurse"), before, "{what}");
     }

@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use nix::time::{ClockId, clock_gettime};
 use tests::{Agent, LoopbackAddress, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The service manager's side of a notification socket.
 struct Manager(UnixDatagram);
@@ -25,7 +25,7 @@ impl Manager {
 
     fn new(socket: std::io::Result<UnixDatagram>) -> Self {
         let socket = socket.expect("a socket");
-        socket.set_read_timeout(Some(PATIENCE)).expect("it takes a timeout");
+        socket.set_read_timeout(Some(TIMEOUT)).expect("it takes a timeout");
         Self(socket)
     }
 
@@ -80,14 +80,14 @@ fn a_single_server_is_ready_once_it_runs() {
 
 #[test]
 fn an_agent_is_ready_after_the_join() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let socket = folder.path().join("notify");
+    let dir = tempfile::tempdir().expect("a folder");
+    let socket = dir.path().join("notify");
     let manager = Manager::at_path(&socket);
     let server = LoopbackAddress::free();
     let join = format!("-retry-join={server}");
     let environment = [("NOTIFY_SOCKET", socket.to_str().expect("UTF-8"))];
     let mut client = Agent::start_with(&Program::ours(), LoopbackAddress::free(), &environment, &[&join]);
-    eventually("a failed join", PATIENCE, || match client.log() {
+    eventually("a failed join", TIMEOUT, || match client.log() {
         log if log.contains("Join failed, will retry") => Ok(()),
         log => Err(log),
     });
@@ -106,7 +106,7 @@ fn exit_codes(program: &Program) -> Vec<(bool, Option<Signal>, Option<i32>)> {
         for signal in [Some(Signal::SIGTERM), Some(Signal::SIGINT), None] {
             let flags: &[&str] = if is_server { &["-server", "-bootstrap-expect=1"] } else { &[] };
             let mut agent = Agent::start(program, flags);
-            eventually("the agent to run", PATIENCE, || match agent.log() {
+            eventually("the agent to run", TIMEOUT, || match agent.log() {
                 log if log.contains("Consul agent running!") => Ok(()),
                 log => Err(log),
             });
@@ -132,8 +132,8 @@ fn exit_codes_are_as_consuls() {
 
 #[test]
 fn a_second_agent_that_cannot_start_leaves_the_pid_file_alone() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("consul.pid");
+    let dir = tempfile::tempdir().expect("a folder");
+    let path = dir.path().join("consul.pid");
     let flags = [format!("-pid-file={}", path.display()), "-server".to_owned(), "-bootstrap-expect=1".to_owned()];
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let mut first = Agent::server(&Program::ours(), &flags);

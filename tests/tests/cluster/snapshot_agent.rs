@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use tests::{Agent, Program, Running, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn start(program: &Program, server: &Agent, folder: &Path) -> Running {
+fn start(program: &Program, server: &Agent, dir: &Path) -> Running {
     let mut command = Command::new(program.path());
     command.args(["snapshot", "agent", "-interval=100ms", "-retain=2"]);
-    command.arg(format!("-local-path={}", folder.display()));
+    command.arg(format!("-local-path={}", dir.display()));
     command.env("CONSUL_HTTP_ADDR", server.address().port(8500).to_string());
     command.stdin(Stdio::null()).stdout(Stdio::null());
     Running(command.spawn().expect("it runs"))
 }
 
-fn snapshots(folder: &Path) -> Vec<String> {
-    let names = std::fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").file_name());
+fn snapshots(dir: &Path) -> Vec<String> {
+    let names = std::fs::read_dir(dir).expect("a folder").map(|entry| entry.expect("an entry").file_name());
     let mut names: Vec<String> = names.map(|name| name.to_string_lossy().into_owned()).collect();
     names.retain(|name| name.ends_with(".snap"));
     names.sort();
@@ -29,7 +29,7 @@ fn snapshots(folder: &Path) -> Vec<String> {
 fn it_keeps_the_newest_and_one_works_at_a_time() {
     let program = Program::ours();
     let server = Agent::server(&program, &["-node=n1"]);
-    eventually("the server to be in its catalog", PATIENCE, || {
+    eventually("the server to be in its catalog", TIMEOUT, || {
         let node = server.get_json("/v1/catalog/node/n1");
         if node.is_null() { Err("not yet".to_owned()) } else { Ok(()) }
     });
@@ -37,24 +37,24 @@ fn it_keeps_the_newest_and_one_works_at_a_time() {
     std::fs::write(one.path().join("mine.snap"), "not theirs").expect("it is written");
     let _working = start(&program, &server, one.path());
     let own = |names: Vec<String>| names.into_iter().filter(|name| name != "mine.snap").collect::<Vec<_>>();
-    let first = eventually("a snapshot", PATIENCE, || {
+    let first = eventually("a snapshot", TIMEOUT, || {
         own(snapshots(one.path())).first().cloned().ok_or_else(|| "none yet".to_owned())
     });
     let _waiting = start(&program, &server, other.path());
-    eventually("both to contend for the lock", PATIENCE, || {
+    eventually("both to contend for the lock", TIMEOUT, || {
         let contenders = server.get_json("/v1/session/list");
         if contenders.as_array().map(Vec::len) == Some(2) { Ok(()) } else { Err(contenders.to_string()) }
     });
-    let kept = eventually("the first to be removed", PATIENCE, || {
+    let retained = eventually("the first to be removed", TIMEOUT, || {
         let names = own(snapshots(one.path()));
         if names.len() == 2 && !names.contains(&first) { Ok(names) } else { Err(format!("{names:?}")) }
     });
-    assert!(kept.iter().all(|name| *name > first), "{kept:?} are newer than {first}");
+    assert!(retained.iter().all(|name| *name > first), "{retained:?} are newer than {first}");
     assert!(one.path().join("mine.snap").exists(), "files of others stay");
     assert_eq!(snapshots(other.path()), Vec::<String>::new(), "the other one waits for the lock");
     let once = format!("-local-path={}", other.path().display());
-    let said = server.output_of(&["snapshot", "agent", "-interval=0", &once]);
-    assert!(said.starts_with("Saved and verified snapshot consul-"), "{said}");
+    let printed = server.output_of(&["snapshot", "agent", "-interval=0", &once]);
+    assert!(printed.starts_with("Saved and verified snapshot consul-"), "{printed}");
     let saved = other.path().join(&snapshots(other.path())[0]);
     let inspected = server.output_of(&["snapshot", "inspect", &saved.to_string_lossy()]);
     assert!(inspected.contains("Session"), "{inspected}");

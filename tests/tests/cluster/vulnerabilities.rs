@@ -37,13 +37,13 @@ fn each_row_names_a_test_that_exists_or_the_part_that_is_to_come() {
 }
 
 fn guarded() -> (Agent, tempfile::TempDir) {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let file = folder.path().join("acl.hcl");
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let file = dir.path().join("acl.hcl");
     let text = format!(
         "acl {{ enabled = true default_policy = \"deny\" tokens {{ initial_management = {MASTER:?} }} }}\nlog_level = \"trace\"\n"
     );
     std::fs::write(&file, text).expect("written");
-    (Agent::server(&Program::ours(), &[&format!("-config-file={}", file.display())]), folder)
+    (Agent::server(&Program::ours(), &[&format!("-config-file={}", file.display())]), dir)
 }
 
 fn call(agent: &Agent, method: &str, path: &str, token: &str, body: &Value) -> http::Response {
@@ -56,20 +56,20 @@ fn call(agent: &Agent, method: &str, path: &str, token: &str, body: &Value) -> h
 /// Creates a token with these rules.
 fn token(agent: &Agent, name: &str, rules: &str) -> String {
     tests::eventually("the first token works", std::time::Duration::from_secs(60), || {
-        let answer = call(agent, "GET", "/v1/acl/token/self", MASTER, &Value::Null);
-        if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
+        let response = call(agent, "GET", "/v1/acl/token/self", MASTER, &Value::Null);
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
     });
     let policy = json!({ "Name": name, "Rules": rules });
-    let answer = call(agent, "PUT", "/v1/acl/policy", MASTER, &policy);
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    let answer = call(agent, "PUT", "/v1/acl/token", MASTER, &json!({ "Policies": [{ "Name": name }] }));
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.json()["SecretID"].as_str().expect("a secret").to_owned()
+    let response = call(agent, "PUT", "/v1/acl/policy", MASTER, &policy);
+    assert_eq!(response.status, 200, "{}", response.text());
+    let response = call(agent, "PUT", "/v1/acl/token", MASTER, &json!({ "Policies": [{ "Name": name }] }));
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.json()["SecretID"].as_str().expect("a secret").to_owned()
 }
 
 #[test]
 fn redacted_and_odd_tokens_open_nothing() {
-    let (agent, _folder) = guarded();
+    let (agent, _dir) = guarded();
     let canary = token(&agent, "reader", r#"key_prefix "" { policy = "read" }"#);
     assert_eq!(call(&agent, "PUT", "/v1/kv/a", MASTER, &json!(1)).status, 200);
     assert_eq!(call(&agent, "GET", "/v1/kv/a", &canary, &Value::Null).status, 200);
@@ -88,31 +88,31 @@ fn redacted_and_odd_tokens_open_nothing() {
         &upper,
     ] {
         for path in ["/v1/kv/a", "/v1/acl/tokens", "/v1/agent/self"] {
-            let answer = call(&agent, "GET", path, odd, &Value::Null);
-            assert!(matches!(answer.status, 403 | 404), "{odd:?} {path}: {} {}", answer.status, answer.text());
-            assert!(!answer.text().contains(cut), "an error repeats a secret: {}", answer.text());
+            let response = call(&agent, "GET", path, odd, &Value::Null);
+            assert!(matches!(response.status, 403 | 404), "{odd:?} {path}: {} {}", response.status, response.text());
+            assert!(!response.text().contains(cut), "an error repeats a secret: {}", response.text());
         }
     }
-    let answer = call(&agent, "GET", "/v1/agent/self", MASTER, &Value::Null);
-    assert!(answer.status == 200 && !answer.text().contains(MASTER), "{}", answer.text());
+    let response = call(&agent, "GET", "/v1/agent/self", MASTER, &Value::Null);
+    assert!(response.status == 200 && !response.text().contains(MASTER), "{}", response.text());
     let log = agent.log();
     assert!(!log.contains(&canary) && !log.contains(MASTER), "the log has a secret");
 }
 
 #[test]
 fn trees_are_deleted_only_by_who_may_delete_all_of_them() {
-    let (agent, _folder) = guarded();
+    let (agent, _dir) = guarded();
     let rules = r#"key_prefix "a/" { policy = "write" } key "a/kept" { policy = "read" }"#;
     let secret = token(&agent, "gardener", rules);
     for key in ["a/1", "a/kept", "ab", "b"] {
         assert_eq!(call(&agent, "PUT", &format!("/v1/kv/{key}"), MASTER, &json!(1)).status, 200);
     }
     for tree in ["a/", "a", "", "a/kept", "b"] {
-        let answer = call(&agent, "DELETE", &format!("/v1/kv/{tree}?recurse"), &secret, &Value::Null);
-        assert_eq!(answer.status, 403, "{tree:?}: {}", answer.text());
+        let response = call(&agent, "DELETE", &format!("/v1/kv/{tree}?recurse"), &secret, &Value::Null);
+        assert_eq!(response.status, 403, "{tree:?}: {}", response.text());
         let txn = json!([{ "KV": { "Verb": "delete-tree", "Key": tree } }]);
-        let answer = call(&agent, "PUT", "/v1/txn", &secret, &txn);
-        assert_eq!(answer.status, 409, "{tree:?} in a transaction: {}", answer.text());
+        let response = call(&agent, "PUT", "/v1/txn", &secret, &txn);
+        assert_eq!(response.status, 409, "{tree:?} in a transaction: {}", response.text());
     }
     let keys = call(&agent, "GET", "/v1/kv/?keys", MASTER, &Value::Null).json();
     assert_eq!(keys, json!(["a/1", "a/kept", "ab", "b"]));
@@ -121,7 +121,7 @@ fn trees_are_deleted_only_by_who_may_delete_all_of_them() {
 
 #[test]
 fn a_transaction_may_no_more_than_its_token() {
-    let (agent, _folder) = guarded();
+    let (agent, _dir) = guarded();
     let rules = r#"service "mine" { policy = "write" } key_prefix "" { policy = "read" }"#;
     let secret = token(&agent, "one-service", rules);
     let service = json!({ "Service": "other", "ID": "other", "Kind": "connect-proxy", "Proxy": { "DestinationServiceName": "mine" } });
@@ -132,9 +132,9 @@ fn a_transaction_may_no_more_than_its_token() {
         json!({ "KV": { "Verb": "set", "Key": "k", "Value": "eA==" } }),
     ];
     for attempt in attempts {
-        let answer = call(&agent, "PUT", "/v1/txn", &secret, &json!([attempt]));
-        assert_eq!(answer.status, 409, "{attempt}: {}", answer.text());
-        assert!(answer.text().contains("Permission denied"), "{}", answer.text());
+        let response = call(&agent, "PUT", "/v1/txn", &secret, &json!([attempt]));
+        assert_eq!(response.status, 409, "{attempt}: {}", response.text());
+        assert!(response.text().contains("Permission denied"), "{}", response.text());
     }
 }
 
@@ -161,11 +161,11 @@ fn raw_values_are_no_pages_and_all_answers_say_what_they_are() {
         "/v1/event/list",
         "/v1/query",
     ] {
-        let answer = agent.request("GET", path, b"").expect("an answer");
-        let content = answer.header("Content-Type");
-        assert!(answer.text().is_empty() || content.is_some_and(|it| !it.contains("html")), "{path}: {content:?}");
-        let sniffed = answer.header("X-Content-Type-Options") != Some("nosniff");
-        assert!(answer.text().is_empty() || !sniffed, "{path}: {}", answer.text());
+        let response = agent.request("GET", path, b"").expect("an answer");
+        let content = response.header("Content-Type");
+        assert!(response.text().is_empty() || content.is_some_and(|it| !it.contains("html")), "{path}: {content:?}");
+        let sniffed = response.header("X-Content-Type-Options") != Some("nosniff");
+        assert!(response.text().is_empty() || !sniffed, "{path}: {}", response.text());
     }
 }
 
@@ -190,8 +190,8 @@ fn no_route_takes_a_body_without_end() {
     ] {
         let method = if matches!(path, "/v1/query" | "/v1/operator/keyring") { "POST" } else { "PUT" };
         // The agent may refuse the request before all data was sent.
-        if let Ok(answer) = agent.request(method, path, &big) {
-            assert!(answer.status >= 400, "{path}: {} {}", answer.status, answer.text());
+        if let Ok(response) = agent.request(method, path, &big) {
+            assert!(response.status >= 400, "{path}: {} {}", response.status, response.text());
         }
     }
     assert_eq!(agent.get_json("/v1/kv/?keys"), json!([]), "nothing was written");
@@ -206,8 +206,8 @@ fn keys_with_dots_reach_no_other_endpoint() {
         "/v1/kv/%2e%2e/agent/leave",
         "/v1/kv/a/../../agent/leave",
     ] {
-        let answer = agent.request("PUT", path, b"x").expect("an answer");
-        assert!(matches!(answer.status, 200 | 301 | 307 | 308 | 400), "{path}: {}", answer.status);
+        let response = agent.request("PUT", path, b"x").expect("an answer");
+        assert!(matches!(response.status, 200 | 301 | 307 | 308 | 400), "{path}: {}", response.status);
     }
     let members = agent.get_json("/v1/agent/members");
     assert_eq!(members[0]["Status"], 1, "it has not left: {members}");
@@ -223,8 +223,8 @@ fn the_authoritys_key_is_shown_to_nobody() {
     });
     for path in ["/v1/connect/ca/roots", "/v1/agent/connect/ca/roots", "/v1/connect/ca/configuration", "/v1/agent/self"]
     {
-        let answer = agent.request("GET", path, b"").expect("an answer");
-        assert!(answer.status == 200 && !answer.text().contains("PRIVATE KEY"), "{path}: {}", answer.text());
+        let response = agent.request("GET", path, b"").expect("an answer");
+        assert!(response.status == 200 && !response.text().contains("PRIVATE KEY"), "{path}: {}", response.text());
     }
 }
 
@@ -232,10 +232,10 @@ fn the_authoritys_key_is_shown_to_nobody() {
 /// would be accepted.
 #[test]
 fn what_auth_methods_name_is_never_opened() {
-    let (agent, _folder) = guarded();
+    let (agent, _dir) = guarded();
     // Waits until the first token is valid.
     token(&agent, "any", "");
-    let authority = tests::pki::Authority::new("on the disk of the server");
+    let authority = tests::pki::TestCa::new("on the disk of the server");
     let signer = tests::jwt::Signer::new();
     std::fs::write(authority.path("key.pub"), &signer.public_key).expect("written");
     std::fs::write(authority.path("jwks"), signer.key_set()).expect("written");
@@ -265,9 +265,9 @@ fn what_auth_methods_name_is_never_opened() {
             config("kubernetes", &[host, ("CACert", &named("ca.pem")), ("ServiceAccountJWT", &jwt)]),
             config("kubernetes", &[host, ("CACert", &ca), ("ServiceAccountJWT", &named("jwt"))]),
         ] {
-            let answer = put(&method);
-            assert_eq!(answer.status, 500, "{method}: {}", answer.text());
-            assert!(answer.text().starts_with("Invalid Auth Method: "), "{method}: {}", answer.text());
+            let response = put(&method);
+            assert_eq!(response.status, 500, "{method}: {}", response.text());
+            assert!(response.text().starts_with("Invalid Auth Method: "), "{method}: {}", response.text());
         }
     }
     let good = put(&config("kubernetes", &[host, ("CACert", &ca), ("ServiceAccountJWT", &jwt)]));

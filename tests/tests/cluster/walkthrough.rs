@@ -9,7 +9,7 @@ use base64::Engine as _;
 use nix::sys::signal::Signal;
 use tests::{Agent, LoopbackAddress, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts a server that expects `expect` servers and joins `seed`, if given.
 fn server(program: &Program, name: &str, expect: u32, seed: Option<&Agent>) -> Agent {
@@ -34,7 +34,7 @@ fn three_servers(program: &Program) -> Vec<Agent> {
 }
 
 fn wait_for_peers(agent: &Agent, count: usize) {
-    eventually("the peers", PATIENCE, || {
+    eventually("the peers", TIMEOUT, || {
         let peers = agent.request("GET", "/v1/status/peers", b"")?;
         let known = peers.json().as_array().map_or(0, Vec::len);
         if known == count { Ok(()) } else { Err(format!("{known} peers: {}", peers.text())) }
@@ -50,7 +50,7 @@ fn status_of(agent: &Agent, name: &str) -> String {
 }
 
 fn wait_for_status(agent: &Agent, name: &str, wanted: &str) {
-    eventually(&format!("{name} is {wanted}"), PATIENCE, || {
+    eventually(&format!("{name} is {wanted}"), TIMEOUT, || {
         let status = status_of(agent, name);
         if status == wanted { Ok(()) } else { Err(status) }
     });
@@ -68,12 +68,12 @@ fn two_servers_and_a_client_are_joined_by_hand() {
     let first = server(&program, "n1", 2, None);
     let second = server(&program, "n2", 2, None);
     let mut client = Agent::start(&program, &["-node=c1"]);
-    eventually("the HTTP API", PATIENCE, || first.request("GET", "/v1/agent/self", b"").map(drop));
+    eventually("the HTTP API", TIMEOUT, || first.request("GET", "/v1/agent/self", b"").map(drop));
     let before = first.request("GET", "/v1/status/leader", b"").expect("an answer without a leader");
     assert_eq!(before.text(), "\"\"", "no leader before the expected number of servers is there");
 
     for agent in [&second, &client] {
-        eventually("the HTTP API", PATIENCE, || agent.request("GET", "/v1/agent/self", b"").map(drop));
+        eventually("the HTTP API", TIMEOUT, || agent.request("GET", "/v1/agent/self", b"").map(drop));
         let output = agent.output_of(&["join", &first.address().to_string()]);
         assert_eq!(output, "Successfully joined cluster by contacting 1 nodes.\n");
     }
@@ -101,7 +101,7 @@ fn two_servers_and_a_client_are_joined_by_hand() {
     let value = second.request("GET", "/v1/kv/a/b?raw", b"").expect("an answer");
     assert_eq!(value.text(), "through a client");
 
-    eventually("the client in the catalog", PATIENCE, || {
+    eventually("the client in the catalog", TIMEOUT, || {
         let nodes = first.get_json("/v1/catalog/nodes");
         let names: Vec<&str> =
             nodes.as_array().into_iter().flatten().filter_map(|node| node["Node"].as_str()).collect();
@@ -111,7 +111,7 @@ fn two_servers_and_a_client_are_joined_by_hand() {
     assert_eq!(output, "Graceful leave complete\n");
     assert!(client.wait_until_ended().status.success());
     wait_for_status(&first, "c1", "left");
-    eventually("the client out of the catalog", PATIENCE, || {
+    eventually("the client out of the catalog", TIMEOUT, || {
         let node = first.get_json("/v1/catalog/node/c1");
         if node.is_null() { Ok(()) } else { Err(node.to_string()) }
     });
@@ -143,7 +143,7 @@ fn killing_the_leader_loses_no_acknowledged_write() {
         let at = servers.iter().position(|agent| agent.address() == leader).expect("the leader is ours");
         servers[at].kill();
         let other = &servers[(at + 1) % servers.len()];
-        eventually("another leader", PATIENCE, || {
+        eventually("another leader", TIMEOUT, || {
             let text = other.request("GET", "/v1/status/leader", b"")?.text();
             let is_other = text.contains(':') && !text.contains(&leader.to_string());
             if is_other { Ok(()) } else { Err(text) }
@@ -158,11 +158,11 @@ fn killing_the_leader_loses_no_acknowledged_write() {
         acknowledged.len()
     );
     assert!(acknowledged.len() > 20, "only {} writes went through", acknowledged.len());
-    let kept = servers[0].get_json("/v1/kv/w/?keys&consistent");
-    let kept: std::collections::HashSet<&str> =
-        kept.as_array().into_iter().flatten().filter_map(|key| key.as_str()).collect();
+    let retained = servers[0].get_json("/v1/kv/w/?keys&consistent");
+    let retained: std::collections::HashSet<&str> =
+        retained.as_array().into_iter().flatten().filter_map(|key| key.as_str()).collect();
     for key in &acknowledged {
-        assert!(kept.contains(key.as_str()), "{key} was acknowledged and is gone");
+        assert!(retained.contains(key.as_str()), "{key} was acknowledged and is gone");
     }
 }
 
@@ -175,8 +175,8 @@ fn write_until(stop: &AtomicBool, targets: &[std::net::SocketAddr]) -> (Vec<Stri
         }
         let key = format!("w/{serial:06}");
         let target = targets[serial % targets.len()];
-        let answer = tests::http::request(target, "PUT", &format!("/v1/kv/{key}"), &[], b"v");
-        if answer.is_ok_and(|answer| answer.status == 200 && answer.text().trim() == "true") {
+        let response = tests::http::request(target, "PUT", &format!("/v1/kv/{key}"), &[], b"v");
+        if response.is_ok_and(|response| response.status == 200 && response.text().trim() == "true") {
             gap = gap.max(last.elapsed());
             last = Instant::now();
             acknowledged.push(key);
@@ -244,7 +244,7 @@ fn a_failed_node_goes_critical_and_passes_again() {
     let join = format!("-retry-join={}", first.address());
     let mut client = Agent::start(&program, &["-node=c1", &join]);
     let health = |wanted: &str| {
-        eventually(&format!("serfHealth {wanted}"), PATIENCE, || {
+        eventually(&format!("serfHealth {wanted}"), TIMEOUT, || {
             let checks = first.get_json("/v1/health/node/c1");
             let check = checks.as_array().into_iter().flatten().find(|check| check["CheckID"] == "serfHealth").cloned();
             let status = check.map_or_else(String::new, |check| check["Status"].as_str().unwrap_or("").to_owned());
@@ -276,7 +276,7 @@ fn servers_that_start_in_any_order_come_together() {
     // It must keep trying to join the first server although it already knows another member.
     let tries = |log: &str| log.matches("Join failed, will retry").count();
     let before = tries(&second.log());
-    eventually("one more try", PATIENCE, || {
+    eventually("one more try", TIMEOUT, || {
         let log = second.log();
         assert!(!log.contains("Join completed"), "{log}");
         if tries(&log) > before { Ok(()) } else { Err(log) }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tests::{Agent, Program, Wan, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const ONE_WAY: Duration = Duration::from_millis(25);
 /// Number of reads for the median.
 const READS: usize = 40;
@@ -31,12 +31,12 @@ fn start_host(wan: &Wan, program: &Program, site: usize, host: u8) -> Agent {
 
 fn get(wan: &Wan, agent: &Agent, path: &str) -> (u16, String) {
     // All requests come from the first site.
-    let answer = wan.inside(1, || agent.request("GET", path, b"")).expect("an answer");
-    (answer.status, answer.text())
+    let response = wan.inside(1, || agent.request("GET", path, b"")).expect("an answer");
+    (response.status, response.text())
 }
 
 fn wait_for(wan: &Wan, agent: &Agent, path: &str, wanted: &str) {
-    eventually(&format!("{wanted} from {path}"), PATIENCE, || {
+    eventually(&format!("{wanted} from {path}"), TIMEOUT, || {
         let found = get(wan, agent, path);
         if found == (200, wanted.to_owned()) { Ok(()) } else { Err(format!("{found:?}")) }
     });
@@ -69,7 +69,7 @@ fn cut_links_are_reported_and_recover() {
         assert_eq!(get(&wan, &servers[0], second).0, 500, "{name}");
         println!("measured: {name}: the second request was refused after {:?}", started.elapsed());
         assert_eq!(get(&wan, &servers[0], third), (200, "dc3".to_owned()), "{name}");
-        wan.mend();
+        wan.heal();
         wait_for(&wan, &servers[0], second, "dc2");
     }
     servers[1].kill();
@@ -85,12 +85,12 @@ fn a_write_is_applied_once_or_reported() {
     let servers: Vec<Agent> = (1..=2).map(|site| start(&wan, &Program::ours(), site)).collect();
     fill(&wan, &servers);
     wan.cut(2, 1);
-    let answer = wan.inside(1, || servers[0].request("PUT", "/v1/kv/here?dc=dc2", b"new")).expect("an answer");
-    assert_eq!(answer.status, 500, "{}", answer.text());
+    let response = wan.inside(1, || servers[0].request("PUT", "/v1/kv/here?dc=dc2", b"new")).expect("an answer");
+    assert_eq!(response.status, 500, "{}", response.text());
     let there = wan.inside(2, || servers[1].get_json("/v1/kv/here"));
-    assert!(answer.text().contains("server s2.dc2 of datacenter dc2"), "{}: {there}", answer.text());
+    assert!(response.text().contains("server s2.dc2 of datacenter dc2"), "{}: {there}", response.text());
     let index = |json: &serde_json::Value| json[0]["ModifyIndex"].as_u64().expect("an index");
-    wan.mend();
+    wan.heal();
     wait_for(&wan, &servers[0], "/v1/kv/here?raw&dc=dc2", "new");
     assert_eq!(index(&wan.inside(2, || servers[1].get_json("/v1/kv/here"))), index(&there));
 }

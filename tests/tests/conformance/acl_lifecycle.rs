@@ -7,17 +7,17 @@ use tests::{Agent, Program, eventually, http};
 
 const ROOT: &str = "11111111-2222-4333-8444-555555555555";
 const UNKNOWN: &str = "99999999-2222-4333-8444-555555555555";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn call(agent: &Agent, method: &str, path: &str, token: &str, body: &str) -> (u16, String) {
     let headers = [("X-Consul-Token", token)];
     let headers = if token.is_empty() { &[][..] } else { &headers[..] };
-    let answer = http::request(agent.address().port(8500), method, &format!("/v1/{path}"), headers, body.as_bytes());
-    answer.map_or_else(|error| (0, error), |answer| (answer.status, answer.text()))
+    let response = http::request(agent.address().port(8500), method, &format!("/v1/{path}"), headers, body.as_bytes());
+    response.map_or_else(|error| (0, error), |response| (response.status, response.text()))
 }
 
 fn until(what: &str, agent: &Agent, path: &str, token: &str, wanted: u16) {
-    eventually(what, PATIENCE, || match call(agent, "GET", path, token, "") {
+    eventually(what, TIMEOUT, || match call(agent, "GET", path, token, "") {
         (status, _) if status == wanted => Ok(()),
         (status, text) => Err(format!("{status} {text}")),
     });
@@ -76,9 +76,9 @@ fn tokens_set_over_http_are_persisted_if_enabled() {
     }
 }
 
-fn object(answer: &(u16, String)) -> Value {
-    assert_eq!(answer.0, 200, "{}", answer.1);
-    serde_json::from_str(&answer.1).expect("JSON")
+fn object(response: &(u16, String)) -> Value {
+    assert_eq!(response.0, 200, "{}", response.1);
+    serde_json::from_str(&response.1).expect("JSON")
 }
 
 #[test]
@@ -86,12 +86,12 @@ fn acls_are_bootstrapped_once_and_rules_are_explained() {
     let agent = server("");
     let secret = "12121212-3434-4656-8787-989898989898";
     let body = json!({"BootstrapSecret": secret}).to_string();
-    let made =
-        eventually("a leader that has begun", PATIENCE, || match call(&agent, "PUT", "acl/bootstrap", "", &body) {
+    let created =
+        eventually("a leader that has begun", TIMEOUT, || match call(&agent, "PUT", "acl/bootstrap", "", &body) {
             (200, text) => Ok(text),
             (status, text) => Err(format!("{status} {text}")),
         });
-    let first: Value = serde_json::from_str(&made).expect("JSON");
+    let first: Value = serde_json::from_str(&created).expect("JSON");
     assert_eq!(first["SecretID"], secret);
     let again = object(&call(&agent, "PUT", "acl/bootstrap", "", &body));
     assert_eq!(again["AccessorID"], first["AccessorID"], "asked again with its secret it is the same");
@@ -138,8 +138,8 @@ fn templated_policies_give_what_they_say() {
     until("the token", &agent, "acl/token/self", ROOT, 200);
     let template = |name: &str, variable: &str| json!({"TemplateName": name, "TemplateVariables": {"Name": variable}});
     let service = change(&agent, "acl/token", &json!({"TemplatedPolicies": [template("builtin/service", "web")]}));
-    let shown = json!([{"TemplateName": "builtin/service", "TemplateVariables": {"name": "web"}}]);
-    assert_eq!(service["TemplatedPolicies"], shown);
+    let rendered = json!([{"TemplateName": "builtin/service", "TemplateVariables": {"name": "web"}}]);
+    assert_eq!(service["TemplatedPolicies"], rendered);
     change(&agent, "acl/role", &json!({"Name": "dns", "TemplatedPolicies": [{"TemplateName": "builtin/dns"}]}));
     let dns = change(&agent, "acl/token", &json!({"Roles": [{"Name": "dns"}]}));
     let secret = |token: &Value| token["SecretID"].as_str().expect("a secret").to_owned();
@@ -147,36 +147,37 @@ fn templated_policies_give_what_they_say() {
         call(&agent, "PUT", "agent/service/register", &secret(token), &json!({"Name": name}).to_string()).0
     };
     assert_eq!((register(&service, "web"), register(&service, "db"), register(&dns, "web")), (200, 403, 403));
-    eventually("the service", PATIENCE, || match call(&agent, "GET", "catalog/service/web", &secret(&dns), "") {
+    eventually("the service", TIMEOUT, || match call(&agent, "GET", "catalog/service/web", &secret(&dns), "") {
         (200, rows) if rows.contains("web") => Ok(()),
         (status, text) => Err(format!("{status} {text}")),
     });
-    for (given, why) in [
+    for (given, reason) in [
         (template("builtin/none", "x"), "no such ACL templated policy"),
         (json!({"TemplateName": "builtin/node"}), "it needs the variable name"),
         (template("builtin/service", "a\" { policy = \"write\" } #"), "signs other than"),
     ] {
         let (status, text) = call(&agent, "PUT", "acl/token", ROOT, &json!({"TemplatedPolicies": [given]}).to_string());
-        assert!(status == 500 && text.contains(why), "{status} {text}");
+        assert!(status == 500 && text.contains(reason), "{status} {text}");
     }
     let token = format!("-token={ROOT}");
     let preview =
         agent.output_of(&["acl", "templated-policy", "preview", &token, "-name=builtin/service", "-var=name:api"]);
     assert!(preview.contains("service \"api-sidecar-proxy\" { policy = \"write\" }"), "{preview}");
     assert_eq!(agent.output_of(&["acl", "templated-policy", "list", &token]).lines().count(), 7);
-    let made = agent.output_of(&["acl", "token", "create", &token, "-templated-policy=builtin/node", "-var=name:n1"]);
-    assert!(made.contains("builtin/node name:n1 (Datacenters: all)"), "{made}");
+    let created =
+        agent.output_of(&["acl", "token", "create", &token, "-templated-policy=builtin/node", "-var=name:n1"]);
+    assert!(created.contains("builtin/node name:n1 (Datacenters: all)"), "{created}");
 
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("policies.hcl");
+    let dir = tempfile::tempdir().expect("a folder");
+    let file = dir.path().join("policies.hcl");
     let text = "TemplatedPolicy \"builtin/service\" { Name = \"db\" }\nTemplatedPolicy \"builtin/dns\" {}\n";
     std::fs::write(&file, text).expect("written");
     let file = format!("-templated-policy-file={}", file.display());
-    let made =
+    let created =
         agent.output_of(&["acl", "token", "create", &token, "-name=of db", "-role-name=dns", "-format=json", &file]);
-    let made: Value = serde_json::from_str(&made).expect("JSON");
-    assert_eq!((&made["Name"], made["TemplatedPolicies"].as_array().map(Vec::len)), (&json!("of db"), Some(2)));
-    let id = format!("-id={}", made["AccessorID"].as_str().expect("an id"));
+    let created: Value = serde_json::from_str(&created).expect("JSON");
+    assert_eq!((&created["Name"], created["TemplatedPolicies"].as_array().map(Vec::len)), (&json!("of db"), Some(2)));
+    let id = format!("-id={}", created["AccessorID"].as_str().expect("an id"));
     let expanded = agent.output_of(&["acl", "token", "read", &token, "-expanded", &id]);
     for part in [
         "Name:             of db\n",
@@ -223,8 +224,8 @@ fn a_dry_run_says_what_would_be_denied_and_changes_nothing() {
     let secret = token["SecretID"].as_str().expect("a secret");
     assert_eq!(call(&agent, "PUT", &format!("{path}?dry-run"), secret, &json!({"Name": "web"}).to_string()).0, 403);
     let root = format!("-token={ROOT}");
-    let shown = agent.output_of(&["acl", "policy", "delete", "-name=web", "-dry-run", &root]);
-    assert!(shown.contains("   service \"web\": write -> deny\n") && shown.contains("\"of web\""), "{shown}");
-    let shown = agent.output_of(&["acl", "policy", "create", "-name=new", "-rules=", "-dry-run", &root]);
-    assert_eq!(shown, "No token would have other rights.\n");
+    let rendered = agent.output_of(&["acl", "policy", "delete", "-name=web", "-dry-run", &root]);
+    assert!(rendered.contains("   service \"web\": write -> deny\n") && rendered.contains("\"of web\""), "{rendered}");
+    let rendered = agent.output_of(&["acl", "policy", "create", "-name=new", "-rules=", "-dry-run", &root]);
+    assert_eq!(rendered, "No token would have other rights.\n");
 }

@@ -212,8 +212,8 @@ fn policy_of(service: &str, node_access: &str) -> String {
 fn call(agent: &Agent, method: &str, path: &str, token: &str, body: &str) -> (u16, String) {
     let separator = if path.contains('?') { '&' } else { '?' };
     let path = format!("/v1/{path}{separator}token={token}");
-    let answer = agent.request(method, &path, body.as_bytes()).expect("an answer");
-    (answer.status, answer.text())
+    let response = agent.request(method, &path, body.as_bytes()).expect("an answer");
+    (response.status, response.text())
 }
 
 /// Starts an agent with two policies and services. Returns it with the secret IDs of the tokens.
@@ -231,9 +231,10 @@ fn start(program: &Program) -> (Agent, Vec<(&'static str, String)>) {
     let token = |name: &str, rules: &str| {
         let policy = json!({"Name": name, "Rules": rules}).to_string();
         assert_eq!(call(&agent, "PUT", "acl/policy", ROOT, &policy).0, 200);
-        let (status, made) = call(&agent, "PUT", "acl/token", ROOT, &json!({"Policies": [{"Name": name}]}).to_string());
-        assert_eq!(status, 200, "{made}");
-        serde_json::from_str::<Value>(&made).expect("a token")["SecretID"].as_str().expect("a secret").to_owned()
+        let (status, created) =
+            call(&agent, "PUT", "acl/token", ROOT, &json!({"Policies": [{"Name": name}]}).to_string());
+        assert_eq!(status, 200, "{created}");
+        serde_json::from_str::<Value>(&created).expect("a token")["SecretID"].as_str().expect("a secret").to_owned()
     };
     let tokens = vec![
         ("none", String::new()),
@@ -351,12 +352,12 @@ fn every_route_is_tested() {
         .chain(OURS.iter().map(|(_, path, _)| path))
         .map(|path| format!("/v1/{}", path.split('?').next().unwrap_or_default()))
         .collect();
-    let is_asked = |pattern: &str| {
+    let is_requested = |pattern: &str| {
         asked.iter().any(|path| path == pattern || (pattern.ends_with('/') && path.starts_with(pattern)))
     };
     let is_elsewhere = |pattern: &str| ELSEWHERE.iter().any(|(path, _)| *path == pattern);
     let missing: Vec<&str> =
-        patterns().into_iter().filter(|pattern| !is_asked(pattern) && !is_elsewhere(pattern)).collect();
+        patterns().into_iter().filter(|pattern| !is_requested(pattern) && !is_elsewhere(pattern)).collect();
     assert!(missing.is_empty(), "add a row for each of {missing:?}");
 }
 
@@ -366,17 +367,17 @@ fn endpoints_that_only_concord_has_require_permissions() {
     let mut differences = Vec::new();
     for (method, path, wanted) in OURS {
         for ((name, token), wanted) in tokens.iter().zip(wanted).filter(|(_, wanted)| **wanted != 0) {
-            let answer = agent.request(
+            let response = agent.request(
                 method,
                 &format!("/v1/{path}{}token={token}", if path.contains('?') { '&' } else { '?' }),
                 b"",
             );
-            let answer = answer.expect("an answer");
-            if answer.status != *wanted {
+            let response = response.expect("an answer");
+            if response.status != *wanted {
                 differences.push(format!(
                     "{method} {path} [{name}]: {} for {wanted}: {:.100}",
-                    answer.status,
-                    answer.text()
+                    response.status,
+                    response.text()
                 ));
             }
         }

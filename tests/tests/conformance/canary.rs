@@ -27,7 +27,7 @@ fn gossip_key() -> String {
     base64::engine::general_purpose::STANDARD.encode([0xca; 32])
 }
 
-fn start(folder: &Path) -> Agent {
+fn start(dir: &Path) -> Agent {
     let config = format!(
         r#"-hcl=
         acl {{ enabled = true default_policy = "deny" enable_token_persistence = true
@@ -39,8 +39,8 @@ fn start(folder: &Path) -> Agent {
         services {{ name = "configured" token = "{CANARY}" }}
         audit {{ enabled = true sink "file" {{ type = "file" path = "{}/audit.json" rotate_bytes = 200000 }} }}"#,
         gossip_key(),
-        folder.display(),
-        folder.display()
+        dir.display(),
+        dir.display()
     );
     let agent = Agent::server(&Program::ours(), &["-node=n1", "-log-level=trace", &config]);
     eventually("the token", Duration::from_secs(60), || {
@@ -91,7 +91,7 @@ fn separator(path: &str) -> char {
 
 /// Uses the secrets and returns all responses.
 fn use_secrets(agent: &Agent) -> Vec<String> {
-    let mut said = Vec::new();
+    let mut printed = Vec::new();
     for secret in [CANARY, WRONG] {
         let bearer = format!("Bearer {secret}");
         for (method, path, body) in REQUESTS {
@@ -101,14 +101,14 @@ fn use_secrets(agent: &Agent) -> Vec<String> {
                 (*path, vec![("Authorization", bearer.as_str())]),
                 (by_query.as_str(), Vec::new()),
             ] {
-                let answer = send(agent, method, path, &headers, body);
+                let response = send(agent, method, path, &headers, body);
                 // A redirect contains the requested URL, and authorized users can see the gossip keys.
-                if answer.status != 301 && !path.contains("keyring") {
-                    said.push(answer.text());
+                if response.status != 301 && !path.contains("keyring") {
+                    printed.push(response.text());
                 }
             }
         }
-        let service = json!({"Name": format!("s-{}", said.len()), "Token": secret}).to_string();
+        let service = json!({"Name": format!("s-{}", printed.len()), "Token": secret}).to_string();
         let check = json!({"Name": "c", "HTTP": "http://127.0.0.1:1/", "Interval": "1s", "Token": secret,
             "Header": {"Authorization": [bearer]}})
         .to_string();
@@ -121,9 +121,9 @@ fn use_secrets(agent: &Agent) -> Vec<String> {
             ("PUT", "/v1/agent/token/agent", json!({"Token": secret}).to_string()),
             ("PUT", "/v1/agent/token/bogus", json!({"Token": secret}).to_string()),
         ] {
-            said.push(send(agent, method, path, &token, &body).text());
+            printed.push(send(agent, method, path, &token, &body).text());
         }
-        said.push(send(agent, "PUT", &format!("/v1/acl/destroy/{WRONG}"), &token, "").text());
+        printed.push(send(agent, "PUT", &format!("/v1/acl/destroy/{WRONG}"), &token, "").text());
         for words in
             [&["members"][..], &["kv", "get", "none"], &["info"], &["catalog", "services"], &["acl", "policy", "list"]]
         {
@@ -134,11 +134,11 @@ fn use_secrets(agent: &Agent) -> Vec<String> {
                 .stdin(Stdio::null())
                 .output()
                 .expect("it runs");
-            said.push(String::from_utf8_lossy(&output.stdout).into_owned());
-            said.push(String::from_utf8_lossy(&output.stderr).into_owned());
+            printed.push(String::from_utf8_lossy(&output.stdout).into_owned());
+            printed.push(String::from_utf8_lossy(&output.stderr).into_owned());
         }
     }
-    said
+    printed
 }
 
 /// Returns the log stream of `/v1/agent/monitor` while secrets are used.
@@ -161,8 +161,8 @@ fn monitored(agent: &Agent, meanwhile: impl FnOnce()) -> String {
 }
 
 /// Starts `consul debug` with output to a directory.
-fn debug(agent: &Agent, folder: &Path) -> Child {
-    let output = format!("-output={}", folder.join("debug").display());
+fn debug(agent: &Agent, dir: &Path) -> Child {
+    let output = format!("-output={}", dir.join("debug").display());
     Command::new(Program::ours().path())
         .args(["debug", "-duration=10s", "-interval=5s", "-archive=false", &output])
         .env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string())
@@ -174,8 +174,8 @@ fn debug(agent: &Agent, folder: &Path) -> Child {
 }
 
 /// Collects all files in a directory.
-fn texts_below(folder: &Path, found: &mut Vec<(String, String)>) {
-    for entry in std::fs::read_dir(folder).expect("a folder") {
+fn texts_below(dir: &Path, found: &mut Vec<(String, String)>) {
+    for entry in std::fs::read_dir(dir).expect("a folder") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             texts_below(&path, found);
@@ -188,11 +188,11 @@ fn texts_below(folder: &Path, found: &mut Vec<(String, String)>) {
 
 #[test]
 fn secrets_only_appear_where_they_are_requested() {
-    let (folder, bundle) = (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
-    let mut agent = start(folder.path());
+    let (dir, bundle) = (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
+    let mut agent = start(dir.path());
     let mut debug = debug(&agent, bundle.path());
-    let mut said = Vec::new();
-    let stream = monitored(&agent, || said = use_secrets(&agent));
+    let mut printed = Vec::new();
+    let stream = monitored(&agent, || printed = use_secrets(&agent));
     assert!(debug.wait().expect("it ends").success(), "consul debug works");
     let mut captured = Vec::new();
     texts_below(bundle.path(), &mut captured);
@@ -200,31 +200,32 @@ fn secrets_only_appear_where_they_are_requested() {
     assert!(["agent.json", "members.json", "metrics.json", "consul.log"].into_iter().all(has), "{captured:.300?}");
     assert!(stream.contains("[TRACE]") || stream.contains("[DEBUG]"), "the stream shows the log: {stream:.300}");
     let ended = agent.terminate();
-    let mut places: Vec<(String, String)> = vec![("the log".to_owned(), ended.log), ("the monitor".to_owned(), stream)];
-    places.extend(captured);
-    places.extend(said.into_iter().enumerate().map(|(at, text)| (format!("answer {at}"), text)));
+    let mut locations: Vec<(String, String)> =
+        vec![("the log".to_owned(), ended.log), ("the monitor".to_owned(), stream)];
+    locations.extend(captured);
+    locations.extend(printed.into_iter().enumerate().map(|(at, text)| (format!("answer {at}"), text)));
     let mut audits = Vec::new();
-    for entry in std::fs::read_dir(folder.path()).expect("the folder") {
+    for entry in std::fs::read_dir(dir.path()).expect("the folder") {
         let path = entry.expect("an entry").path();
-        places.push((path.display().to_string(), std::fs::read_to_string(&path).expect("a text")));
+        locations.push((path.display().to_string(), std::fs::read_to_string(&path).expect("a text")));
         if path.extension().is_some_and(|ending| ending == "json") {
             audits.push(path);
         }
     }
     let key = gossip_key();
-    for (place, text) in &places {
+    for (location, text) in &locations {
         for secret in [MARK, &key] {
             if let Some(at) = text.find(secret) {
                 let from = text.floor_char_boundary(at.saturating_sub(300));
-                panic!("{place} shows a secret: ...{}", &text[from..text.floor_char_boundary(at + 60)]);
+                panic!("{location} shows a secret: ...{}", &text[from..text.floor_char_boundary(at + 60)]);
             }
         }
     }
     // The audit log contains the requests and their tokens' accessor IDs, and its hash chain is valid.
-    let shown: String =
-        places.iter().filter(|(place, _)| place.ends_with(".json")).map(|(_, text)| text.as_str()).collect();
-    assert!(shown.contains(r#""endpoint":"/v1/kv/a""#) && shown.contains(r#""stage":"OperationComplete""#));
-    assert!(shown.contains(r#""endpoint":"/v1/acl/destroy/<hidden>""#));
+    let rendered: String =
+        locations.iter().filter(|(location, _)| location.ends_with(".json")).map(|(_, text)| text.as_str()).collect();
+    assert!(rendered.contains(r#""endpoint":"/v1/kv/a""#) && rendered.contains(r#""stage":"OperationComplete""#));
+    assert!(rendered.contains(r#""endpoint":"/v1/acl/destroy/<hidden>""#));
     audits.sort_by_key(|path| (path.ends_with("audit.json"), path.clone()));
     let verified =
         Command::new(Program::ours().path()).args(["audit", "verify"]).args(&audits).output().expect("it runs");
@@ -234,14 +235,14 @@ fn secrets_only_appear_where_they_are_requested() {
     let verified =
         Command::new(Program::ours().path()).args(["audit", "verify"]).args(&audits).output().expect("it runs");
     assert!(!verified.status.success());
-    let why = String::from_utf8_lossy(&verified.stderr).into_owned();
-    assert!(why.contains("it was changed"), "{why}");
+    let reason = String::from_utf8_lossy(&verified.stderr).into_owned();
+    assert!(reason.contains("it was changed"), "{reason}");
 }
 
 #[test]
 fn every_response_declares_its_content_type() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let agent = start(folder.path());
+    let dir = tempfile::tempdir().expect("a folder");
+    let agent = start(dir.path());
     let script = "<script>alert(1)</script>";
     send(&agent, "PUT", "/v1/kv/page", &[], script);
     let mut requests = REQUESTS.to_vec();
@@ -252,18 +253,18 @@ fn every_response_declares_its_content_type() {
         ("GET", "/v1//kv/%3Cb%3E", ""),
     ]);
     for (method, path, body) in requests {
-        let answer = send(&agent, method, path, &[], body);
-        assert_eq!(answer.header("X-Content-Type-Options"), Some("nosniff"), "{method} {path}");
-        let kind = answer.header("Content-Type").unwrap_or_default();
+        let response = send(&agent, method, path, &[], body);
+        assert_eq!(response.header("X-Content-Type-Options"), Some("nosniff"), "{method} {path}");
+        let kind = response.header("Content-Type").unwrap_or_default();
         assert!(
-            !kind.is_empty() || answer.body.is_empty(),
+            !kind.is_empty() || response.body.is_empty(),
             "{method} {path} does not say what it is: {}",
-            answer.text()
+            response.text()
         );
         if kind.starts_with("text/html") {
-            let policy = answer.header("Content-Security-Policy").unwrap_or_default();
+            let policy = response.header("Content-Security-Policy").unwrap_or_default();
             assert!(policy.contains("default-src 'none'"), "{method} {path}: {policy}");
-            assert!(!answer.text().contains("<b>"), "{}", answer.text());
+            assert!(!response.text().contains("<b>"), "{}", response.text());
         }
     }
     let raw = send(&agent, "GET", "/v1/kv/page?raw", &[], "");

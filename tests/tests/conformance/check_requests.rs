@@ -11,7 +11,7 @@ use flate2::write::GzEncoder;
 use serde_json::{Value, json};
 use tests::{Agent, LoopbackAddress, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Request lines with their sorted headers and bodies.
 type Requests = Arc<Mutex<BTreeMap<String, Vec<String>>>>;
@@ -83,11 +83,11 @@ fn run(program: &Program, environment: &[(&str, &str)], checks: &[Value], reques
         check["Interval"] = "1s".into();
         agent.put("/v1/agent/check/register", &check.to_string());
     }
-    let outputs = eventually("all checks to have run", PATIENCE, || {
-        let shown = agent.get_json("/v1/agent/checks");
+    let outputs = eventually("all checks to have run", TIMEOUT, || {
+        let rendered = agent.get_json("/v1/agent/checks");
         let outputs: Vec<&Value> =
-            (0..checks.len()).map(|number| &shown[format!("check-{number}")]["Output"]).collect();
-        if outputs.iter().all(|output| *output != "") { Ok(json!(outputs)) } else { Err(shown.to_string()) }
+            (0..checks.len()).map(|number| &rendered[format!("check-{number}")]["Output"]).collect();
+        if outputs.iter().all(|output| *output != "") { Ok(json!(outputs)) } else { Err(rendered.to_string()) }
     });
     json!([*requests.lock().expect("no thread panicked"), outputs])
 }

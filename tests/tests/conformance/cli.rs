@@ -10,27 +10,27 @@ use tests::{Agent, Program, eventually};
 
 /// Output of a command.
 #[derive(Debug, PartialEq, Eq)]
-struct Said {
+struct CommandOutput {
     out: String,
     err: String,
     code: Option<i32>,
 }
 
-fn run(program: &Program, address: &str, arguments: &[&str]) -> Said {
+fn run(program: &Program, address: &str, arguments: &[&str]) -> CommandOutput {
     let output = Command::new(program.path())
         .args(arguments)
         .env("CONSUL_HTTP_ADDR", address)
         .stdin(Stdio::null())
         .output()
         .unwrap_or_else(|error| panic!("cannot run {arguments:?}: {error}"));
-    Said {
+    CommandOutput {
         out: String::from_utf8_lossy(&output.stdout).into_owned(),
         err: String::from_utf8_lossy(&output.stderr).into_owned(),
         code: output.status.code(),
     }
 }
 
-fn ours(arguments: &[&str]) -> Said {
+fn ours(arguments: &[&str]) -> CommandOutput {
     run(&Program::ours(), "127.0.0.1:1", arguments)
 }
 
@@ -233,9 +233,9 @@ fn commands_have_the_same_output_with_concord() {
 /// Returns the differences between the programs with one agent.
 fn compare(oracle: &Program, agent_program: &Program) -> String {
     let ours = Program::ours();
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("value"), "from a file\n").unwrap();
-    std::fs::write(folder.path().join("service.hcl"), "service { name = \"file\" port = 3 check { ttl = \"1h\" } }")
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("value"), "from a file\n").unwrap();
+    std::fs::write(dir.path().join("service.hcl"), "service { name = \"file\" port = 3 check { ttl = \"1h\" } }")
         .unwrap();
     let agent = Agent::server(agent_program, &["-node=n1"]);
     let address = agent.address().port(8500).to_string();
@@ -245,12 +245,12 @@ fn compare(oracle: &Program, agent_program: &Program) -> String {
     });
     let mut different = String::new();
     for line in LINES.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        let words = words(&line.replace("FOLDER", &folder.path().display().to_string()));
+        let words = words(&line.replace("FOLDER", &dir.path().display().to_string()));
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let theirs = normalised(run(oracle, &address, &words), line);
-        let said = normalised(run(&ours, &address, &words), line);
-        if said != theirs {
-            different.push_str(&format!("{line}\n  Consul: {theirs:?}\n  ours:   {said:?}\n"));
+        let theirs = normalized(run(oracle, &address, &words), line);
+        let printed = normalized(run(&ours, &address, &words), line);
+        if printed != theirs {
+            different.push_str(&format!("{line}\n  Consul: {theirs:?}\n  ours:   {printed:?}\n"));
         }
     }
     different
@@ -264,25 +264,25 @@ fn without_new_columns(table: &str) -> String {
     let rows: Vec<Vec<String>> = table.lines().map(cells).collect();
     let header = rows.first().cloned().unwrap_or_default();
     let is_old = |(at, _): &(usize, &String)| !header.get(*at).is_some_and(|name| NEW.contains(&name.as_str()));
-    let shown = |row: &Vec<String>| -> Vec<String> {
+    let rendered = |row: &Vec<String>| -> Vec<String> {
         row.iter().enumerate().filter(is_old).map(|(_, cell)| cell.clone()).collect()
     };
-    rows.iter().map(|row| format!("{}\n", shown(row).join("  "))).collect()
+    rows.iter().map(|row| format!("{}\n", rendered(row).join("  "))).collect()
 }
 
 /// Removes the parts of the output that may differ between two runs.
-fn normalised(said: Said, line: &str) -> Said {
+fn normalized(printed: CommandOutput, line: &str) -> CommandOutput {
     // Consul's client omits the response body here; Concord shows it, because it contains the reason.
-    let err = said.err.replace(" code: 500\n", " code: 500 (No path to datacenter)\n");
+    let err = printed.err.replace(" code: 500\n", " code: 500 (No path to datacenter)\n");
     let keep = |text: String, is_moving: &dyn Fn(&str) -> bool| -> String {
         text.lines().filter(|line| !is_moving(line)).flat_map(|line| [line, "\n"]).collect()
     };
-    let mut out = said.out;
+    let mut out = printed.out;
     if line.starts_with("info") {
         // These values change constantly.
         out = keep(out, &|line: &str| line.starts_with('\t'));
     }
-    if line.starts_with("event -name") && said.code == Some(0) {
+    if line.starts_with("event -name") && printed.code == Some(0) {
         // Each event has a unique ID.
         out = out.chars().take("Event ID: ".len()).collect();
     }
@@ -294,7 +294,7 @@ fn normalised(said: Said, line: &str) -> Said {
     if out.starts_with("Usage: ") {
         out.clear();
     }
-    Said { out, err, ..said }
+    CommandOutput { out, err, ..printed }
 }
 
 /// Consul does not have these commands, so they are not compared.
@@ -302,8 +302,8 @@ fn normalised(said: Said, line: &str) -> Said {
 fn keys_are_copied_and_moved() {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
     let address = agent.address().port(8500).to_string();
-    let done = |out: &str| Said { out: format!("{out}\n"), err: String::new(), code: Some(0) };
-    let refused = |err: &str| Said { out: String::new(), err: format!("{err}\n"), code: Some(1) };
+    let done = |out: &str| CommandOutput { out: format!("{out}\n"), err: String::new(), code: Some(0) };
+    let refused = |err: &str| CommandOutput { out: String::new(), err: format!("{err}\n"), code: Some(1) };
     for (line, expected) in [
         ("kv put web/a x", done("Success! Data written to: web/a")),
         ("kv put web/b/c y", done("Success! Data written to: web/b/c")),
@@ -324,8 +324,8 @@ fn keys_are_copied_and_moved() {
         ),
     ] {
         let words = words(line);
-        let said = run(&Program::ours(), &address, &words.iter().map(String::as_str).collect::<Vec<_>>());
-        assert_eq!(said, expected, "{line}");
+        let printed = run(&Program::ours(), &address, &words.iter().map(String::as_str).collect::<Vec<_>>());
+        assert_eq!(printed, expected, "{line}");
     }
 }
 
@@ -359,12 +359,12 @@ fn unreachable_agents_are_told_as_by_consul() {
         ("-http-addr=127.0.0.1:1 members", ""),
     ] {
         let words = words(line);
-        let said = ours(&words.iter().map(String::as_str).collect::<Vec<_>>());
+        let printed = ours(&words.iter().map(String::as_str).collect::<Vec<_>>());
         if message.is_empty() {
-            assert_eq!(said.code, Some(127), "{line}: flags come after the command");
+            assert_eq!(printed.code, Some(127), "{line}: flags come after the command");
             continue;
         }
-        assert_eq!(said, Said { out: String::new(), err: format!("{message}\n"), code: Some(1) }, "{line}");
+        assert_eq!(printed, CommandOutput { out: String::new(), err: format!("{message}\n"), code: Some(1) }, "{line}");
     }
 }
 
@@ -393,34 +393,34 @@ fn help_goes_to_the_standard_output_and_misuse_does_not() {
         ("validate /nonexistent", "", "Config validation failed: config: Open failed on /nonexistent", 1),
     ] {
         let words = words(line);
-        let said = ours(&words.iter().map(String::as_str).collect::<Vec<_>>());
-        assert_eq!(said.code, Some(code), "{line}: {said:?}");
-        assert!(said.out.contains(in_out) && said.out.is_empty() == in_out.is_empty(), "{line}: {said:?}");
-        assert!(said.err.contains(in_err) && said.err.is_empty() == in_err.is_empty(), "{line}: {said:?}");
+        let printed = ours(&words.iter().map(String::as_str).collect::<Vec<_>>());
+        assert_eq!(printed.code, Some(code), "{line}: {printed:?}");
+        assert!(printed.out.contains(in_out) && printed.out.is_empty() == in_out.is_empty(), "{line}: {printed:?}");
+        assert!(printed.err.contains(in_err) && printed.err.is_empty() == in_err.is_empty(), "{line}: {printed:?}");
     }
 }
 
 #[test]
-fn validate_reads_files_and_folders() {
-    let folder = tempfile::tempdir().unwrap();
-    let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
+fn validate_reads_files_and_dirs() {
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
     let validate = |path: &Path| ours(&["validate", path.to_str().unwrap()]);
     write("a.hcl", "data_dir = \"/nonexistent/data\"\nbind_addr = \"127.0.0.1\"\n");
     write("notes.txt", "not a configuration");
-    let said = validate(folder.path());
+    let printed = validate(dir.path());
     let skipped = format!(
         "skipping file {}, extension must be .hcl or .json, or config format must be set\n",
-        folder.path().join("notes.txt").display()
+        dir.path().join("notes.txt").display()
     );
-    assert_eq!(said, Said { out: "Configuration is valid!\n".to_owned(), err: skipped, code: Some(0) });
+    assert_eq!(printed, CommandOutput { out: "Configuration is valid!\n".to_owned(), err: skipped, code: Some(0) });
 
     write("b.json", "{\"servr\": true, \"ports\": {\"http\": \"x\"}}");
-    let file = folder.path().join("b.json");
+    let file = dir.path().join("b.json");
     let message = format!(
         "Config validation failed: failed to parse {}: 2 errors occurred:\n\
          \t* invalid config key servr; did you mean \"server\"? (line 1)\n\
          \t* 'ports.http' expected type 'int', got unconvertible type 'string' (line 1)\n",
         file.display()
     );
-    assert_eq!(validate(folder.path()), Said { out: String::new(), err: message, code: Some(1) });
+    assert_eq!(validate(dir.path()), CommandOutput { out: String::new(), err: message, code: Some(1) });
 }

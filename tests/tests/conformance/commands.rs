@@ -11,17 +11,17 @@ use tests::{Agent, Program, Running, eventually};
 /// Unique token, so that it can be found in output.
 const TOKEN: &str = "c0ffee00-1111-2222-3333-444455556666";
 /// Timeout for a command on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn command(program: &Program, address: &str, folder: &Path, arguments: &[&str]) -> Command {
+fn command(program: &Program, address: &str, dir: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(program.path());
-    command.args(arguments).current_dir(folder).env("CONSUL_HTTP_ADDR", address).stdin(Stdio::null());
+    command.args(arguments).current_dir(dir).env("CONSUL_HTTP_ADDR", address).stdin(Stdio::null());
     command
 }
 
 /// Runs a command and returns its stdout, stderr and exit status.
-fn run(program: &Program, address: &str, folder: &Path, arguments: &[&str]) -> (String, String, Option<i32>) {
-    let output = command(program, address, folder, arguments).output().expect("the command starts");
+fn run(program: &Program, address: &str, dir: &Path, arguments: &[&str]) -> (String, String, Option<i32>) {
+    let output = command(program, address, dir, arguments).output().expect("the command starts");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (text(&output.stdout), text(&output.stderr), output.status.code())
 }
@@ -31,9 +31,9 @@ fn programs() -> Vec<Program> {
 }
 
 /// Starts a server with `consul exec` enabled and waits until its own node can have sessions.
-fn obedient(program: &Program) -> Agent {
+fn start_with_exec(program: &Program) -> Agent {
     let agent = Agent::server(program, &["-node=n1", "-hcl=disable_remote_exec = false"]);
-    eventually("the server in the catalog", PATIENCE, || {
+    eventually("the server in the catalog", TIMEOUT, || {
         let checks = agent.get_json("/v1/health/node/n1");
         if checks[0]["Status"] == "passing" { Ok(()) } else { Err(checks.to_string()) }
     });
@@ -42,9 +42,9 @@ fn obedient(program: &Program) -> Agent {
 
 #[test]
 fn exec_of_either_program_runs_on_agents_of_either() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for agent_program in programs() {
-        let agent = obedient(&agent_program);
+        let agent = start_with_exec(&agent_program);
         let address = agent.address().port(8500).to_string();
         for program in programs() {
             for (arguments, lines, code) in [
@@ -57,16 +57,16 @@ fn exec_of_either_program_runs_on_agents_of_either() {
                 (&["exec", "-node=^n1$", "true"], &["==> n1: finished with exit code 0"], 0),
                 (&["exec", "seq 1 2000"], &["    n1: 1", "    n1: 1999", "    n1: 2000"], 0),
             ] {
-                let (out, err, ended) = run(&program, &address, folder.path(), arguments);
+                let (out, err, ended) = run(&program, &address, dir.path(), arguments);
                 let who = format!("{:?} against {:?}, {arguments:?}: {out}{err}", program.path(), agent_program.path());
-                assert!(lines.iter().all(|line| out.lines().any(|said| said == *line)), "{who}");
+                assert!(lines.iter().all(|line| out.lines().any(|printed| printed == *line)), "{who}");
                 assert!(out.ends_with("1 / 1 node(s) completed / acknowledged\n"), "{who}");
                 assert_eq!(ended, Some(code), "{who}");
             }
-            let (out, _, code) = run(&program, &address, folder.path(), &["exec", "-wait=1s", "-node=none", "true"]);
+            let (out, _, code) = run(&program, &address, dir.path(), &["exec", "-wait=1s", "-node=none", "true"]);
             assert_eq!((out.as_str(), code), ("0 / 0 node(s) completed / acknowledged\n", Some(0)));
             // A command without output for longer than the wait time must still complete.
-            let (out, _, _) = run(&program, &address, folder.path(), &["exec", "-wait=1s", "-verbose", "sleep 3"]);
+            let (out, _, _) = run(&program, &address, dir.path(), &["exec", "-wait=1s", "-verbose", "sleep 3"]);
             assert!(out.contains("==> n1: heartbeat received\n") && out.contains("finished with exit code 0"), "{out}");
             assert!(out.contains("Created remote execution session: ") && out.contains("Completed in "), "{out}");
         }
@@ -80,26 +80,26 @@ fn exec_of_either_program_runs_on_agents_of_either() {
 fn agents_ignore_exec_unless_it_is_enabled() {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
     let address = agent.address().port(8500).to_string();
-    eventually("the server in the catalog", PATIENCE, || {
+    eventually("the server in the catalog", TIMEOUT, || {
         let checks = agent.get_json("/v1/health/node/n1");
         if checks[0]["Status"] == "passing" { Ok(()) } else { Err(checks.to_string()) }
     });
-    let folder = tempfile::tempdir().unwrap();
-    let ran = folder.path().join("ran");
+    let dir = tempfile::tempdir().unwrap();
+    let ran = dir.path().join("ran");
     let line = format!("touch {}", ran.display());
-    let (out, err, code) = run(&Program::ours(), &address, folder.path(), &["exec", "-wait=1s", &line]);
+    let (out, err, code) = run(&Program::ours(), &address, dir.path(), &["exec", "-wait=1s", &line]);
     assert_eq!((out.as_str(), err.as_str(), code), ("0 / 0 node(s) completed / acknowledged\n", "", Some(0)));
     assert!(!ran.exists() && agent.log().contains("ignoring remote exec event, disabled."), "{}", agent.log());
 }
 
 #[test]
 fn scripts_come_from_the_standard_input() {
-    let agent = obedient(&Program::ours());
-    let folder = tempfile::tempdir().unwrap();
-    let script = folder.path().join("script");
+    let agent = start_with_exec(&Program::ours());
+    let dir = tempfile::tempdir().unwrap();
+    let script = dir.path().join("script");
     std::fs::write(&script, "#!/bin/sh\necho from a script\nexit 1\n").unwrap();
     let address = agent.address().port(8500).to_string();
-    let output = command(&Program::ours(), &address, folder.path(), &["exec", "-"])
+    let output = command(&Program::ours(), &address, dir.path(), &["exec", "-"])
         .stdin(std::fs::File::open(&script).unwrap())
         .output()
         .unwrap();
@@ -110,23 +110,23 @@ fn scripts_come_from_the_standard_input() {
 
 #[test]
 fn monitor_follows_the_log_and_ends_clean() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for agent_program in programs() {
         let agent = Agent::server(&agent_program, &["-node=n1"]);
         let address = agent.address().port(8500).to_string();
         for (json, signal) in [(false, Signal::SIGINT), (true, Signal::SIGTERM)] {
-            let file = folder.path().join(format!("log-{json}"));
+            let file = dir.path().join(format!("log-{json}"));
             let mut arguments = vec!["monitor", "-log-level=debug"];
             if json {
                 arguments.push("-log-json");
             }
-            let child = command(&Program::ours(), &address, folder.path(), &arguments)
+            let child = command(&Program::ours(), &address, dir.path(), &arguments)
                 .stdout(std::fs::File::create(&file).unwrap())
                 .spawn()
                 .unwrap();
             let mut monitor = Running(child);
             let text = || std::fs::read_to_string(&file).unwrap_or_default();
-            eventually("a line of the log", PATIENCE, || {
+            eventually("a line of the log", TIMEOUT, || {
                 // Each registration creates a log entry.
                 agent.put("/v1/agent/service/register", "{\"Name\": \"logged\", \"Port\": 1}");
                 agent.put("/v1/agent/service/deregister/logged", "");
@@ -137,13 +137,13 @@ fn monitor_follows_the_log_and_ends_clean() {
                 assert!(first["@level"].is_string() && first["@message"].is_string(), "{first}");
             }
             kill(Pid::from_raw(i32::try_from(monitor.0.id()).unwrap()), signal).unwrap();
-            let ended = eventually("the end of the command", PATIENCE, || match monitor.0.try_wait() {
+            let ended = eventually("the end of the command", TIMEOUT, || match monitor.0.try_wait() {
                 Ok(Some(status)) => Ok(status),
                 other => Err(format!("{other:?}")),
             });
             assert_eq!(ended.code(), Some(0));
         }
-        let (_, err, code) = run(&Program::ours(), &address, folder.path(), &["monitor", "-log-level=zz"]);
+        let (_, err, code) = run(&Program::ours(), &address, dir.path(), &["monitor", "-log-level=zz"]);
         let text = "Error starting monitor: Unexpected response code: 400 (Bad request: Unknown log level: zz)";
         assert_eq!((err.trim(), code), (text, Some(1)));
     }
@@ -157,23 +157,22 @@ fn debug_archives_have_everything_but_tokens() {
     for agent_program in programs() {
         let agent = Agent::server(&agent_program, &["-node=n1", &acl]);
         let address = agent.address().port(8500).to_string();
-        let folder = tempfile::tempdir().unwrap();
-        eventually("the token", PATIENCE, || {
-            let (_, err, code) =
-                run(&Program::ours(), &address, folder.path(), &["members", &format!("-token={TOKEN}")]);
+        let dir = tempfile::tempdir().unwrap();
+        eventually("the token", TIMEOUT, || {
+            let (_, err, code) = run(&Program::ours(), &address, dir.path(), &["members", &format!("-token={TOKEN}")]);
             if code == Some(0) { Ok(()) } else { Err(err) }
         });
         let (out, err, code) = run(
             &Program::ours(),
             &address,
-            folder.path(),
+            dir.path(),
             &["debug", &format!("-token={TOKEN}"), "-duration=10s", "-interval=5s", "-output=bundle"],
         );
         assert_eq!((err.as_str(), code), ("", Some(0)), "{out}");
-        assert!(out.ends_with("    Saved debug archive: bundle.tar.gz\n") && !folder.path().join("bundle").exists());
-        let unpacked = Command::new("tar").args(["xzf", "bundle.tar.gz"]).current_dir(folder.path()).status().unwrap();
+        assert!(out.ends_with("    Saved debug archive: bundle.tar.gz\n") && !dir.path().join("bundle").exists());
+        let unpacked = Command::new("tar").args(["xzf", "bundle.tar.gz"]).current_dir(dir.path()).status().unwrap();
         assert!(unpacked.success());
-        let read = |name: &str| std::fs::read_to_string(folder.path().join("bundle").join(name)).unwrap_or_default();
+        let read = |name: &str| std::fs::read_to_string(dir.path().join("bundle").join(name)).unwrap_or_default();
         let json = |name: &str| serde_json::from_str::<serde_json::Value>(&read(name)).unwrap_or_default();
         assert_eq!(json("agent.json")["Config"]["NodeName"], "n1");
         assert_eq!(json("members.json")[0]["Name"], "n1.dc1");
@@ -183,7 +182,7 @@ fn debug_archives_have_everything_but_tokens() {
         assert_eq!(missing, "null", "everything was captured");
         let mut intervals = 0;
         let mut all = String::new();
-        for entry in std::fs::read_dir(folder.path().join("bundle")).unwrap() {
+        for entry in std::fs::read_dir(dir.path().join("bundle")).unwrap() {
             let name = entry.unwrap().file_name().to_string_lossy().into_owned();
             all.push_str(&read(&name));
             if name.parse::<u64>().is_ok() {
@@ -193,7 +192,7 @@ fn debug_archives_have_everything_but_tokens() {
                 }
                 assert!(json(&format!("{name}/metrics.json"))["Gauges"].is_array());
                 for file in ["heap.prof", "goroutine.prof", "../profile.prof", "../trace.out"] {
-                    let size = std::fs::metadata(folder.path().join("bundle").join(&name).join(file)).unwrap().len();
+                    let size = std::fs::metadata(dir.path().join("bundle").join(&name).join(file)).unwrap().len();
                     assert!(size > 0, "{file}");
                 }
                 assert!(json(&format!("{name}/stats.json"))["raft"].is_object());
@@ -207,8 +206,8 @@ fn debug_archives_have_everything_but_tokens() {
 #[test]
 fn debug_refuses_what_it_cannot_do() {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
-    let (address, folder) = (agent.address().port(8500).to_string(), tempfile::tempdir().unwrap());
-    std::fs::create_dir(folder.path().join("taken")).unwrap();
+    let (address, dir) = (agent.address().port(8500).to_string(), tempfile::tempdir().unwrap());
+    std::fs::create_dir(dir.path().join("taken")).unwrap();
     for (flag, text) in [
         ("-duration=1s", "==> Capture validation failed: duration must be longer than 10s"),
         ("-interval=1s", "==> Capture validation failed: interval must be longer than 5s"),
@@ -216,32 +215,32 @@ fn debug_refuses_what_it_cannot_do() {
         ("-output=taken", "==> Capture validation failed: output directory already exists: taken"),
         ("extra", "==> debug: Too many arguments provided, expected 0, got 1"),
     ] {
-        let (_, err, code) = run(&Program::ours(), &address, folder.path(), &["debug", flag]);
+        let (_, err, code) = run(&Program::ours(), &address, dir.path(), &["debug", flag]);
         assert_eq!((err.trim(), code), (text, Some(1)), "{flag}");
     }
     let (_, _, code) =
-        run(&Program::ours(), &address, folder.path(), &["debug", "-capture=agent", "-archive=false", "-output=left"]);
-    assert!(code == Some(0) && folder.path().join("left/agent.json").is_file());
+        run(&Program::ours(), &address, dir.path(), &["debug", "-capture=agent", "-archive=false", "-output=left"]);
+    assert!(code == Some(0) && dir.path().join("left/agent.json").is_file());
 }
 
 /// Each program creates a CA, each creates certificates with both CAs, and each agent uses all of them.
 #[test]
 fn certificates_of_either_program_are_good_for_both() {
     use std::os::unix::fs::PermissionsExt as _;
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let nowhere = "127.0.0.1:1";
-    for (number, maker) in programs().into_iter().enumerate() {
+    for (number, creator) in programs().into_iter().enumerate() {
         let domain = format!("-domain=d{number}");
-        let (out, err, code) = run(&maker, nowhere, folder.path(), &["tls", "ca", "create", &domain]);
+        let (out, err, code) = run(&creator, nowhere, dir.path(), &["tls", "ca", "create", &domain]);
         let files = [format!("d{number}-agent-ca.pem"), format!("d{number}-agent-ca-key.pem")];
         assert_eq!(out, format!("==> Saved {}\n==> Saved {}\n", files[0], files[1]), "{err}");
         assert_eq!(code, Some(0));
-        let again = run(&maker, nowhere, folder.path(), &["tls", "ca", "create", &domain]);
+        let again = run(&creator, nowhere, dir.path(), &["tls", "ca", "create", &domain]);
         assert_eq!(again, (String::new(), format!("{} already exists.\n", files[0]), Some(1)));
         for (index, signer) in programs().into_iter().enumerate() {
             for role in ["server", "client", "cli"] {
                 let flag = format!("-{role}");
-                let (out, err, code) = run(&signer, nowhere, folder.path(), &["tls", "cert", "create", &flag, &domain]);
+                let (out, err, code) = run(&signer, nowhere, dir.path(), &["tls", "cert", "create", &flag, &domain]);
                 let name = format!("dc1-{role}-d{number}-{index}");
                 let end = format!(
                     "==> Using {} and {}\n==> Saved {name}.pem\n==> Saved {name}-key.pem\n",
@@ -250,19 +249,19 @@ fn certificates_of_either_program_are_good_for_both() {
                 assert!(out.ends_with(&end) && out.contains("WARNING") == (role == "server"), "{out}{err}");
                 assert_eq!(code, Some(0));
                 if !signer.is_oracle {
-                    let key = folder.path().join(format!("{name}-key.pem"));
+                    let key = dir.path().join(format!("{name}-key.pem"));
                     assert_eq!(std::fs::metadata(key).unwrap().permissions().mode() & 0o777, 0o600);
                 }
             }
-            serve(folder.path(), number, index);
+            serve(dir.path(), number, index);
         }
     }
 }
 
 /// Starts agents of both programs with one certificate and sends requests over HTTPS with clients of both, which use
 /// client certificates.
-fn serve(folder: &Path, ca: usize, index: usize) {
-    let path = |name: &str| folder.join(name).display().to_string();
+fn serve(dir: &Path, ca: usize, index: usize) {
+    let path = |name: &str| dir.join(name).display().to_string();
     let server = format!("dc1-server-d{ca}-{index}");
     let hcl = format!(
         "-hcl=ca_file = {:?} cert_file = {:?} key_file = {:?} verify_incoming_https = true ports {{ https = 8501 }}",
@@ -291,12 +290,12 @@ fn serve(folder: &Path, ca: usize, index: usize) {
 
 #[test]
 fn certificates_are_refused_as_by_consul() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let ours = Program::ours();
     let nowhere = "127.0.0.1:1";
-    let missing = run(&ours, nowhere, folder.path(), &["tls", "cert", "create", "-server"]);
+    let missing = run(&ours, nowhere, dir.path(), &["tls", "cert", "create", "-server"]);
     assert_eq!(missing.1, "Error reading CA: open consul-agent-ca.pem: no such file or directory\n");
-    assert_eq!(run(&ours, nowhere, folder.path(), &["tls", "ca", "create", "-name-constraint"]).2, Some(0));
+    assert_eq!(run(&ours, nowhere, dir.path(), &["tls", "ca", "create", "-name-constraint"]).2, Some(0));
     for program in programs() {
         for (arguments, text) in [
             (&[][..], "Please provide either -server, -client, or -cli"),
@@ -306,7 +305,7 @@ fn certificates_are_refused_as_by_consul() {
             (&["-server", "-key=none"], "Error reading CA key: open none: no such file or directory"),
         ] {
             let arguments: Vec<&str> = ["tls", "cert", "create"].iter().chain(arguments).copied().collect();
-            let (_, err, code) = run(&program, nowhere, folder.path(), &arguments);
+            let (_, err, code) = run(&program, nowhere, dir.path(), &arguments);
             assert_eq!((err.trim(), code), (text, Some(1)), "{arguments:?}");
         }
     }
@@ -368,8 +367,8 @@ fn flags(help: &str) -> Vec<String> {
 #[test]
 fn tokens_are_in_no_message() {
     let agent = Agent::server(&Program::ours(), &["-node=n1", "-hcl=acl { enabled = true default_policy = \"deny\" }"]);
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("token");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("token");
     std::fs::write(&file, TOKEN).unwrap();
     let by_flag = format!("-token={TOKEN}");
     let by_file = format!("-token-file={}", file.display());
@@ -421,7 +420,7 @@ fn tokens_are_in_no_message() {
                     "file" => words.insert(at, &by_file),
                     _ => {}
                 }
-                let mut command = command(&Program::ours(), &address, folder.path(), &words);
+                let mut command = command(&Program::ours(), &address, dir.path(), &words);
                 match way {
                     "variable" => command.env("CONSUL_HTTP_TOKEN", TOKEN),
                     "variable of a file" => command.env("CONSUL_HTTP_TOKEN_FILE", &file),
@@ -442,13 +441,13 @@ fn tokens_are_in_no_message() {
 #[test]
 fn bash_completes_commands_and_flags() {
     let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("bin");
-    std::fs::create_dir(&folder).unwrap();
-    std::os::unix::fs::symlink(Program::ours().path().canonicalize().unwrap(), folder.join("consul")).unwrap();
+    let dir = home.path().join("bin");
+    std::fs::create_dir(&dir).unwrap();
+    std::os::unix::fs::symlink(Program::ours().path().canonicalize().unwrap(), dir.join("consul")).unwrap();
     std::fs::write(home.path().join(".bashrc"), "PS1='> '\n").unwrap();
-    let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap_or_default());
+    let path = format!("{}:{}", dir.display(), std::env::var("PATH").unwrap_or_default());
     let consul = |argument: &str| {
-        Command::new(folder.join("consul")).arg(argument).env("HOME", home.path()).output().expect("consul starts")
+        Command::new(dir.join("consul")).arg(argument).env("HOME", home.path()).output().expect("consul starts")
     };
     assert!(consul("-autocomplete-install").status.success());
     assert!(!consul("-autocomplete-install").status.success(), "it is there already");
@@ -469,10 +468,11 @@ fn bash_completes_commands_and_flags() {
     std::io::Write::write_all(&mut input, b"consul oper\tra\tlist-p\t -h\nconsul kv get -recu\t -h | head -1\nexit\n")
         .unwrap();
     let text = || String::from_utf8_lossy(&std::fs::read(home.path().join("out")).unwrap_or_default()).into_owned();
-    eventually("the help of what was completed", PATIENCE, || {
-        let said = text();
-        let all = said.contains("Usage: consul operator raft list-peers") && said.contains("Usage: consul kv get");
-        if all { Ok(()) } else { Err(said) }
+    eventually("the help of what was completed", TIMEOUT, || {
+        let printed = text();
+        let all =
+            printed.contains("Usage: consul operator raft list-peers") && printed.contains("Usage: consul kv get");
+        if all { Ok(()) } else { Err(printed) }
     });
     drop(input);
     assert!(consul("-autocomplete-uninstall").status.success());
@@ -496,8 +496,8 @@ fn misspelled_names_get_a_suggestion() {
 /// Tests Unix sockets, TLS, and the environment variables for them.
 #[test]
 fn agents_are_reached_by_every_kind_of_address() {
-    let folder = tempfile::tempdir().unwrap();
-    let socket = folder.path().join("http.sock");
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("http.sock");
     let hcl = format!("-hcl=addresses {{ http = \"unix://{}\" }}", socket.display());
     let agents: Vec<Agent> = programs()
         .iter()
@@ -507,12 +507,12 @@ fn agents_are_reached_by_every_kind_of_address() {
     assert_eq!(agents.len(), 1);
     let address = format!("unix://{}", socket.display());
     for program in programs() {
-        eventually("an answer over the socket", PATIENCE, || {
-            let (out, err, _) = run(&program, &address, folder.path(), &["catalog", "datacenters"]);
+        eventually("an answer over the socket", TIMEOUT, || {
+            let (out, err, _) = run(&program, &address, dir.path(), &["catalog", "datacenters"]);
             if out == "dc1\n" { Ok(()) } else { Err(err) }
         });
         let by_flag = format!("-http-addr={address}");
-        let said = run(&program, "127.0.0.1:1", folder.path(), &["catalog", "datacenters", &by_flag]);
-        assert_eq!(said, ("dc1\n".to_owned(), String::new(), Some(0)));
+        let printed = run(&program, "127.0.0.1:1", dir.path(), &["catalog", "datacenters", &by_flag]);
+        assert_eq!(printed, ("dc1\n".to_owned(), String::new(), Some(0)));
     }
 }

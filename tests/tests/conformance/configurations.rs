@@ -18,7 +18,7 @@ use serde_json::Value;
 use tests::{LoopbackAddress, Program, Running, eventually, http};
 
 /// Timeout for a start on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Lines that Consul prints after its start. With `log_json`, it omits the first one.
 const CONSUL_STARTED: [&str; 2] = ["Consul agent running!", "started state syncer"];
 /// HTTP ports in the files.
@@ -35,8 +35,8 @@ const ENVIRONMENT: [(&str, &str); 3] = [
 ];
 
 /// Returns the files in a directory, sorted by name.
-fn files(folder: &str) -> Vec<PathBuf> {
-    let all = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+fn files(dir: &str) -> Vec<PathBuf> {
+    let all = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let is_input = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         name.ends_with(".hcl") || (name.ends_with(".json") && !name.ends_with(".self.json"))
@@ -53,25 +53,25 @@ struct Configured {
     is_oracle: bool,
     file: PathBuf,
     address: LoopbackAddress,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Configured {
     fn start(program: &Program, file: &Path) -> Self {
-        let (address, folder) = (LoopbackAddress::free(), tempfile::tempdir().unwrap());
-        write_certificates(folder.path());
-        let directory = folder.path().display().to_string();
+        let (address, dir) = (LoopbackAddress::free(), tempfile::tempdir().unwrap());
+        write_certificates(dir.path());
+        let directory = dir.path().display().to_string();
         let text =
             fs::read_to_string(file).unwrap().replace("ADDRESS", &address.to_string()).replace("DIR", &directory);
-        let own = folder.path().join(file.file_name().unwrap());
+        let own = dir.path().join(file.file_name().unwrap());
         fs::write(&own, text).unwrap();
-        fs::create_dir(folder.path().join("log")).unwrap();
-        let log = File::create(folder.path().join("output")).unwrap();
+        fs::create_dir(dir.path().join("log")).unwrap();
+        let log = File::create(dir.path().join("output")).unwrap();
         let child = Command::new(program.path())
             .arg("agent")
             .arg(format!("-config-file={}", own.display()))
             .env_clear()
-            .env("HOME", folder.path())
+            .env("HOME", dir.path())
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .envs(ENVIRONMENT)
             .stdin(Stdio::null())
@@ -79,13 +79,13 @@ impl Configured {
             .stderr(log)
             .spawn()
             .unwrap();
-        Self { process: Running(child), is_oracle: program.is_oracle, file: own, address, folder }
+        Self { process: Running(child), is_oracle: program.is_oracle, file: own, address, dir }
     }
 
     /// Requests `/v1/agent/self` until the status is accepted. Returns the body.
     fn answer(&mut self, is_good: impl Fn(u16) -> bool) -> String {
-        eventually("an answer of the agent", PATIENCE, || {
-            let output = || fs::read_to_string(self.folder.path().join("output")).unwrap_or_default();
+        eventually("an answer of the agent", TIMEOUT, || {
+            let output = || fs::read_to_string(self.dir.path().join("output")).unwrap_or_default();
             if let Ok(Some(status)) = self.process.0.try_wait() {
                 panic!("the agent ended with {status}:\n{}", output());
             }
@@ -93,11 +93,11 @@ impl Configured {
             if self.is_oracle && !CONSUL_STARTED.iter().any(|line| output().contains(line)) {
                 return Err(output());
             }
-            let ask = |port: &u16| {
+            let send_request = |port: &u16| {
                 http::request(self.address.port(*port), "GET", "/v1/agent/self", &[("X-Consul-Token", TOKEN)], b"")
             };
-            let answer = HTTP_PORTS.iter().find_map(|port| ask(port).ok()).ok_or_else(output)?;
-            if is_good(answer.status) { Ok(answer.text()) } else { Err(answer.text()) }
+            let response = HTTP_PORTS.iter().find_map(|port| send_request(port).ok()).ok_or_else(output)?;
+            if is_good(response.status) { Ok(response.text()) } else { Err(response.text()) }
         })
     }
 
@@ -106,35 +106,35 @@ impl Configured {
         let output = Command::new(program.path()).arg("validate").arg(&self.file).output().unwrap();
         let text = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success(), "{} is not valid: {text}", self.file.display());
-        text.replace(&self.address.to_string(), "ADDRESS").replace(&self.folder.path().display().to_string(), "DIR")
+        text.replace(&self.address.to_string(), "ADDRESS").replace(&self.dir.path().display().to_string(), "DIR")
     }
 
     /// Returns `DebugConfig` with the same placeholders and without values that differ at each start.
     fn debug_config(&mut self) -> Value {
         let text = self.answer(|status| status == 200);
         let host = nix::unistd::gethostname().unwrap().to_string_lossy().into_owned();
-        let directory = self.folder.path().display().to_string();
+        let directory = self.dir.path().display().to_string();
         let text = text.replace(&self.address.to_string(), "ADDRESS").replace(&directory, "DIR");
         let text = text.replace(&format!("\"NodeName\":\"{host}\""), "\"NodeName\":\"HOST\"");
-        let mut shown = serde_json::from_str::<Value>(&text).unwrap()["DebugConfig"].take();
-        if shown["NodeName"] == host.as_str() {
-            shown["NodeName"] = "HOST".into();
+        let mut rendered = serde_json::from_str::<Value>(&text).unwrap()["DebugConfig"].take();
+        if rendered["NodeName"] == host.as_str() {
+            rendered["NodeName"] = "HOST".into();
         }
         for changing in ["NodeID", "Revision"] {
-            shown.as_object_mut().unwrap().remove(changing);
+            rendered.as_object_mut().unwrap().remove(changing);
         }
-        shown
+        rendered
     }
 }
 
-fn write_certificates(folder: &Path) {
+fn write_certificates(dir: &Path) {
     let key = rcgen::KeyPair::generate().unwrap();
     let mut parameters = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let certificate = parameters.self_signed(&key).unwrap();
-    fs::write(folder.join("ca.pem"), certificate.pem()).unwrap();
-    fs::write(folder.join("cert.pem"), certificate.pem()).unwrap();
-    fs::write(folder.join("key.pem"), key.serialize_pem()).unwrap();
+    fs::write(dir.join("ca.pem"), certificate.pem()).unwrap();
+    fs::write(dir.join("cert.pem"), certificate.pem()).unwrap();
+    fs::write(dir.join("key.pem"), key.serialize_pem()).unwrap();
 }
 
 /// Collects the leaves by path, with list positions such as `[0]`. Empty lists and objects are leaves.
@@ -209,14 +209,14 @@ fn concord_loads_each_file_like_consul() {
 fn consul_loads_each_file_as_recorded() {
     let Some(program) = Program::oracle() else { return };
     for file in files("configurations") {
-        let shown = Configured::start(&program, &file).debug_config();
+        let rendered = Configured::start(&program, &file).debug_config();
         let golden = format!("{}.self.json", file.display());
         if std::env::var_os("UPDATE").is_some() {
-            fs::write(&golden, format!("{shown:#}\n")).unwrap();
+            fs::write(&golden, format!("{rendered:#}\n")).unwrap();
         }
         let recorded: Value =
             serde_json::from_str(&fs::read_to_string(&golden).unwrap_or_default()).unwrap_or_default();
-        assert_eq!(shown, recorded, "{} is not what is recorded", file.display());
+        assert_eq!(rendered, recorded, "{} is not what is recorded", file.display());
     }
 }
 

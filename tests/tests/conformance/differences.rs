@@ -12,8 +12,8 @@ Each of these answers is recorded beside the one of the real Consul in a conform
 /// Requests by API family and reason.
 type Found = BTreeMap<String, BTreeMap<String, Vec<String>>>;
 
-fn files_below(folder: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+fn files_below(dir: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let mut files = Vec::new();
     for entry in entries {
         let path = entry.expect("an entry").path();
@@ -32,15 +32,15 @@ fn is_request(line: &str) -> bool {
 }
 
 /// Returns the short form of a request for the list.
-fn shown(request: &str) -> String {
+fn abbreviate(request: &str) -> String {
     let mut parts = request.splitn(2, ' ');
     let (method, path) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     if path.is_empty() { "bytes that are no request".to_owned() } else { format!("`{method} {path}`") }
 }
 
 /// Collects the HTTP cases with intentional differences.
-fn of_http(folder: &Path, found: &mut Found) {
-    for file in files_below(folder) {
+fn of_http(dir: &Path, found: &mut Found) {
+    for file in files_below(dir) {
         let family = file.parent().and_then(Path::file_name).expect("a folder").to_string_lossy().into_owned();
         let text = std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
         let mut request = String::new();
@@ -49,9 +49,9 @@ fn of_http(folder: &Path, found: &mut Found) {
                 line.clone_into(&mut request);
             } else if let Some(reason) = line.strip_prefix("=> ours because ") {
                 let requests = found.entry(family.clone()).or_default().entry(reason.to_owned()).or_default();
-                let shown = shown(&request);
-                if !requests.contains(&shown) {
-                    requests.push(shown);
+                let rendered = abbreviate(&request);
+                if !requests.contains(&rendered) {
+                    requests.push(rendered);
                 }
             }
         }

@@ -6,14 +6,14 @@ use std::time::Duration;
 use tests::dns::Question;
 use tests::{Agent, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn ask(agent: &Agent, text: &str) -> String {
-    Question::parse(text).ask(agent.address().port(8600)).expect("an answer")
+fn send_request(agent: &Agent, text: &str) -> String {
+    Question::parse(text).send_request(agent.address().port(8600)).expect("an answer")
 }
 
 fn addresses(agent: &Agent, name: &str) -> usize {
-    ask(agent, &format!("{name} A"))
+    send_request(agent, &format!("{name} A"))
         .lines()
         .filter(|line| line.contains(" answer ") || line.trim_start().starts_with("answer"))
         .count()
@@ -25,7 +25,7 @@ fn add(agent: &Agent, number: u8) {
 }
 
 fn until(agent: &Agent, name: &str, count: usize) {
-    eventually(&format!("{count} addresses of {name}"), PATIENCE, || match addresses(agent, name) {
+    eventually(&format!("{count} addresses of {name}"), TIMEOUT, || match addresses(agent, name) {
         found if found == count => Ok(()),
         found => Err(format!("{found}")),
     });

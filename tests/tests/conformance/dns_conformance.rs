@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tests::dns::{Question, Upstream, provoke};
+use tests::dns::{Question, Upstream, send_malformed};
 use tests::{Agent, Program, eventually};
 
 /// Registrations before the queries.
@@ -304,13 +304,13 @@ fn start(program: &Program, arguments: &[&str]) -> Agent {
         agent.put("/v1/catalog/register", registration);
     }
     for query in QUERIES {
-        let made = tests::http::request(agent.address().port(8500), "POST", "/v1/query", &[], query.as_bytes());
-        assert_eq!(made.map(|answer| answer.status).unwrap_or_default(), 200, "{query}");
+        let created = tests::http::request(agent.address().port(8500), "POST", "/v1/query", &[], query.as_bytes());
+        assert_eq!(created.map(|response| response.status).unwrap_or_default(), 200, "{query}");
     }
     // A server registers itself when it becomes the leader.
     eventually("the servers in the catalog", Duration::from_secs(30), || {
-        let answer = Question::parse("consul NS tcp").ask(agent.address().port(8600))?;
-        if answer.contains("n1.node") { Ok(()) } else { Err(answer) }
+        let response = Question::parse("consul NS tcp").send_request(agent.address().port(8600))?;
+        if response.contains("n1.node") { Ok(()) } else { Err(response) }
     });
     agent
 }
@@ -319,22 +319,28 @@ fn transcript(agent: &Agent, title: &str, questions: &[&str]) -> String {
     let server = agent.address().port(8600);
     let mut out = String::new();
     for question in questions {
-        let answer = Question::parse(question).ask(server).unwrap_or_else(|error| panic!("{question}: {error}"));
-        let _ = writeln!(out, "{title}{question}\n  {}", answer.trim_end().replace('\n', "\n  "));
+        let response =
+            Question::parse(question).send_request(server).unwrap_or_else(|error| panic!("{question}: {error}"));
+        let _ = writeln!(out, "{title}{question}\n  {}", response.trim_end().replace('\n', "\n  "));
     }
     out
 }
 
 fn reasoned_transcript(agent: &Agent, title: &str, questions: &[(&str, &str)]) -> String {
-    questions.iter().map(|(question, why)| transcript(agent, title, &[question]) + &format!("  # {why}\n")).collect()
+    questions
+        .iter()
+        .map(|(question, reason)| transcript(agent, title, &[question]) + &format!("  # {reason}\n"))
+        .collect()
 }
 
 fn bad_transcript(agent: &Agent) -> String {
     let mut out = String::new();
     for (title, packet) in bad_packets() {
-        let answer = provoke(agent.address().port(8600), &packet).unwrap_or_else(|error| panic!("{title}: {error}"));
-        let shown = answer.map_or("silence".to_owned(), |answer| format!("{:02x?}", &answer[..answer.len().min(12)]));
-        let _ = writeln!(out, "packet: {title}\n  {shown}");
+        let response =
+            send_malformed(agent.address().port(8600), &packet).unwrap_or_else(|error| panic!("{title}: {error}"));
+        let rendered =
+            response.map_or("silence".to_owned(), |response| format!("{:02x?}", &response[..response.len().min(12)]));
+        let _ = writeln!(out, "packet: {title}\n  {rendered}");
     }
     out
 }
@@ -403,16 +409,16 @@ fn the_real_consul_answers_the_same() {
 /// Checks that `consul reload` applies changed DNS settings.
 #[test]
 fn a_reload_applies_dns_settings() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let file = folder.path().join("dns.hcl");
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let file = dir.path().join("dns.hcl");
     let write = |ttl: &str| std::fs::write(&file, format!("dns_config {{ node_ttl = \"{ttl}\" }}")).expect("writable");
     write("3s");
     let agent = Agent::server(&Program::ours(), &["-node=n1", &format!("-config-file={}", file.display())]);
     agent.put("/v1/catalog/register", CATALOG[0]);
     let expect = |ttl: &str| {
         eventually("the TTL of the configuration", Duration::from_secs(30), || {
-            let answer = Question::parse("a1.node.consul A").ask(agent.address().port(8600))?;
-            if answer.contains(&format!("a1.node.consul. {ttl} A")) { Ok(()) } else { Err(answer) }
+            let response = Question::parse("a1.node.consul A").send_request(agent.address().port(8600))?;
+            if response.contains(&format!("a1.node.consul. {ttl} A")) { Ok(()) } else { Err(response) }
         });
     };
     expect("3");

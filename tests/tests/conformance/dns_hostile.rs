@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tests::{Agent, Program};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn request(id: u16, name: &str, kind: RecordType) -> Vec<u8> {
     let mut message = Message::new(id, MessageType::Query, OpCode::Query);
@@ -35,13 +35,13 @@ fn start() -> (Agent, SocketAddr) {
 
 fn socket() -> UdpSocket {
     let socket = UdpSocket::bind((IpAddr::V4(Ipv4Addr::LOCALHOST), 0)).expect("a socket");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     socket
 }
 
 fn connect(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).expect("a connection");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     stream
 }
 
@@ -55,8 +55,8 @@ fn assert_answers(address: SocketAddr) {
     assert_good(&buffer[..length], 4711);
 }
 
-fn assert_good(answer: &[u8], id: u16) {
-    let message = Message::from_vec(answer).expect("a message");
+fn assert_good(response: &[u8], id: u16) {
+    let message = Message::from_vec(response).expect("a message");
     assert_eq!((message.metadata.id, message.metadata.response_code), (id, ResponseCode::NoError));
     assert_eq!(message.answers.len(), 1, "{message:?}");
 }
@@ -64,9 +64,9 @@ fn assert_good(answer: &[u8], id: u16) {
 fn read_framed(stream: &mut TcpStream) -> Vec<u8> {
     let mut length = [0; 2];
     stream.read_exact(&mut length).expect("a length");
-    let mut answer = vec![0; usize::from(u16::from_be_bytes(length))];
-    stream.read_exact(&mut answer).expect("an answer");
-    answer
+    let mut response = vec![0; usize::from(u16::from_be_bytes(length))];
+    stream.read_exact(&mut response).expect("an answer");
+    response
 }
 
 /// Returns the remaining data until the agent closes the connection.

@@ -6,19 +6,19 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tests::{Agent, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const OLD: &str = "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=";
 const NEW: &str = "qxycTi/SsePj/TZzCBmNXw==";
 
 fn alive(agent: &Agent) -> usize {
     // An agent that is starting does not respond yet.
-    let answer = agent.request("GET", "/v1/agent/members", b"").map(|answer| answer.text()).unwrap_or_default();
-    let members: Value = serde_json::from_str(&answer).unwrap_or_default();
+    let response = agent.request("GET", "/v1/agent/members", b"").map(|response| response.text()).unwrap_or_default();
+    let members: Value = serde_json::from_str(&response).unwrap_or_default();
     members.as_array().map_or(0, |all| all.iter().filter(|member| member["Status"] == 1).count())
 }
 
-fn meet(agents: &[&Agent]) {
-    eventually("all are members", PATIENCE, || {
+fn wait_for_members(agents: &[&Agent]) {
+    eventually("all are members", TIMEOUT, || {
         let counts: Vec<usize> = agents.iter().map(|agent| alive(agent)).collect();
         if counts.iter().all(|count| *count == agents.len()) { Ok(()) } else { Err(format!("{counts:?}")) }
     });
@@ -27,9 +27,9 @@ fn meet(agents: &[&Agent]) {
 fn change(agent: &Agent, method: &str, key: &str) {
     let body = json!({ "Key": key }).to_string();
     // Responses are datagrams; if one is lost, the operation fails and must be repeated.
-    eventually("the keys are changed", PATIENCE, || {
-        let answer = agent.request(method, "/v1/operator/keyring?relay-factor=1", body.as_bytes())?;
-        if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
+    eventually("the keys are changed", TIMEOUT, || {
+        let response = agent.request(method, "/v1/operator/keyring?relay-factor=1", body.as_bytes())?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
     });
 }
 
@@ -45,7 +45,7 @@ fn stored_keys(agent: &Agent) -> Vec<String> {
 
 /// Rotates the key; `server` runs the operations and `client` must follow.
 fn rotate(server: &Agent, client: &mut Agent) {
-    meet(&[server, client]);
+    wait_for_members(&[server, client]);
     assert_eq!(lan_keys(server), json!([{OLD: 2}, {OLD: 2}, 2]));
     change(server, "POST", NEW);
     assert_eq!(stored_keys(client), [OLD, NEW]);
@@ -57,9 +57,9 @@ fn rotate(server: &Agent, client: &mut Agent) {
     }
     // The keyring file takes precedence over the key on the command line, which has been removed.
     client.kill();
-    eventually("the death is known", PATIENCE, || if alive(server) == 1 { Ok(()) } else { Err("no".to_owned()) });
+    eventually("the death is known", TIMEOUT, || if alive(server) == 1 { Ok(()) } else { Err("no".to_owned()) });
     client.restart();
-    meet(&[server, client]);
+    wait_for_members(&[server, client]);
 }
 
 #[test]
@@ -89,10 +89,10 @@ fn agents_without_the_key_are_refused_and_encryption_can_be_enabled_at_runtime()
     let join = format!("-retry-join={}", theirs.address());
     let wrong = Agent::start(&Program::ours(), &["-node=wrong", &format!("-encrypt={NEW}"), &join]);
     let plain = Agent::start(&Program::ours(), &["-node=plain", &join]);
-    for stranger in [&wrong, &plain] {
-        eventually("the stranger knows that it is refused", PATIENCE, || {
-            let log = stranger.log();
-            if log.contains("Join failed") && alive(stranger) == 1 { Ok(()) } else { Err(log) }
+    for outsider in [&wrong, &plain] {
+        eventually("the stranger knows that it is refused", TIMEOUT, || {
+            let log = outsider.log();
+            if log.contains("Join failed") && alive(outsider) == 1 { Ok(()) } else { Err(log) }
         });
     }
     assert_eq!(alive(&theirs), 1);
@@ -103,11 +103,11 @@ fn agents_without_the_key_are_refused_and_encryption_can_be_enabled_at_runtime()
     let ours = Agent::server(&Program::ours(), &["-node=ours", &format!("-encrypt={OLD}"), lenient]);
     let join = format!("-retry-join={}", ours.address());
     let plain = Agent::start(&oracle, &["-node=plain", &join, "-retry-interval=1s"]);
-    meet(&[&ours, &plain]);
+    wait_for_members(&[&ours, &plain]);
     // Second step: the agent encrypts its messages but still accepts unencrypted ones.
     let second = "-hcl=encrypt_verify_incoming = false";
     let sender = Agent::start(&Program::ours(), &["-node=sender", &format!("-encrypt={OLD}"), second, &join]);
-    eventually("the sender is in", PATIENCE, || if alive(&sender) == 3 { Ok(()) } else { Err("not yet".to_owned()) });
+    eventually("the sender is in", TIMEOUT, || if alive(&sender) == 3 { Ok(()) } else { Err("not yet".to_owned()) });
 }
 
 #[test]
@@ -116,15 +116,15 @@ fn agents_that_miss_a_key_rotation_need_the_new_key_in_their_configuration() {
     let server = Agent::server(&Program::ours(), &["-node=server", &encrypt]);
     let join = format!("-retry-join={}", server.address());
     let mut late = Agent::start(&Program::ours(), &["-node=late", &encrypt, &join, "-retry-interval=1s"]);
-    meet(&[&server, &late]);
+    wait_for_members(&[&server, &late]);
     late.kill();
-    eventually("the death is known", PATIENCE, || if alive(&server) == 1 { Ok(()) } else { Err("no".to_owned()) });
+    eventually("the death is known", TIMEOUT, || if alive(&server) == 1 { Ok(()) } else { Err("no".to_owned()) });
     for (method, key) in [("POST", NEW), ("PUT", NEW), ("DELETE", OLD)] {
         change(&server, method, key);
     }
     assert_eq!(stored_keys(&server), [NEW]);
     late.restart();
-    eventually("it knows that it is refused", PATIENCE, || {
+    eventually("it knows that it is refused", TIMEOUT, || {
         let log = late.log();
         if log.contains("Join failed") { Ok(()) } else { Err(log) }
     });
@@ -132,5 +132,5 @@ fn agents_that_miss_a_key_rotation_need_the_new_key_in_their_configuration() {
     late.kill();
     std::fs::write(late.data_dir().join("serf/local.keyring"), json!([NEW]).to_string()).expect("written");
     late.restart();
-    meet(&[&server, &late]);
+    wait_for_members(&[&server, &late]);
 }

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use tests::{Agent, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 #[test]
 fn events_cross_between_our_agent_and_consul() {
     let Some(oracle) = Program::oracle() else { return };
     let theirs = Agent::server(&oracle, &["-node=theirs"]);
     let ours = Agent::start(&Program::ours(), &["-node=ours", &format!("-retry-join={}", theirs.address())]);
-    eventually("both are members", PATIENCE, || {
+    eventually("both are members", TIMEOUT, || {
         let count = |agent: &Agent| agent.get_json("/v1/agent/members").as_array().map_or(0, Vec::len);
         if count(&theirs) == 2 && count(&ours) == 2 { Ok(()) } else { Err("not yet".to_owned()) }
     });
@@ -24,7 +24,7 @@ fn events_cross_between_our_agent_and_consul() {
         let here = if name == "from-us" { "ours" } else { "theirs" };
         from.request("PUT", &format!("/v1/event/fire/{name}-here?node={here}"), b"").expect("fired");
         let list = format!("/v1/event/list?name={name}");
-        eventually("the event is there", PATIENCE, || {
+        eventually("the event is there", TIMEOUT, || {
             let (sent, seen) = (from.get_json(&list), to.get_json(&list));
             let is_whole = seen[0]["Payload"] == "AHBheWxvYWT/" && seen.as_array().map(Vec::len) == Some(1);
             if is_whole && sent == seen { Ok(()) } else { Err(format!("{sent} {seen}")) }

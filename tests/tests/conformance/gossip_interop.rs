@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 const SERF: &str = "/usr/bin/serf";
 
 /// Returns the path of the real Consul after checking it; `None` if the tests should be skipped.
@@ -68,7 +68,7 @@ async fn until<F: Future<Output = Option<T>>, T>(what: &str, mut look: impl FnMu
             println!("{what}: {:.2} s", started.elapsed().as_secs_f64());
             return found;
         }
-        assert!(started.elapsed() < PATIENCE, "gave up waiting: {what}");
+        assert!(started.elapsed() < TIMEOUT, "gave up waiting: {what}");
         // Another process provides no event to wait for.
         sleep(Duration::from_millis(50)).await;
     }
@@ -114,7 +114,7 @@ async fn next_event(events: &mut tokio::sync::broadcast::Receiver<PoolEvent>, na
             }
         }
     };
-    timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("no event {name}"))
+    timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("no event {name}"))
 }
 
 /// A Serf agent.
@@ -190,8 +190,8 @@ async fn serf_joins_through_concord_and_events_reach_all_members() {
 
     real.command(&["event", "-coalesce=false", "deploy", "payload"]).await;
     assert_eq!(next_event(&mut events, "deploy").await, b"payload");
-    let answers = real.command(&["query", "-format=json", "-timeout=1s", "anything"]).await;
-    assert!(answers.contains("ours"), "our ack to a query is missing: {answers}");
+    let responses = real.command(&["query", "-format=json", "-timeout=1s", "anything"]).await;
+    assert!(responses.contains("ours"), "our ack to a query is missing: {responses}");
 
     until("serf estimates the way to us", || async {
         real.command(&["rtt", "ours"]).await.contains("rtt:").then_some(())
@@ -199,7 +199,7 @@ async fn serf_joins_through_concord_and_events_reach_all_members() {
     .await;
     assert_ne!(ours.coordinate(), Default::default(), "its coordinate moves ours");
 
-    ours.leave(PATIENCE).await;
+    ours.leave(TIMEOUT).await;
     ours.shutdown().await;
     real.sees("ours", |m| m["status"] == "left", "left").await;
 }
@@ -300,9 +300,9 @@ impl Consul {
         let mut stream = tokio::net::TcpStream::connect(self.http).await.ok()?;
         let request = format!("GET {path} HTTP/1.0\r\n\r\n");
         stream.write_all(request.as_bytes()).await.ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.ok()?;
-        serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.ok()?;
+        serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()
     }
 
     async fn command(&self, arguments: &[&str]) -> String {
@@ -381,7 +381,7 @@ async fn consul_keeps_our_health_in_its_catalog() {
     let back = pool_at("ours", loopback(port), &tags, Timing::local()).await;
     assert_eq!(back.join(&[server.lan]).await.0, 1);
     server.health("ours", "passing").await;
-    back.leave(PATIENCE).await;
+    back.leave(TIMEOUT).await;
     back.shutdown().await;
     until("Consul forgets us", || async { (server.knows("ours").await == Some(false)).then_some(()) }).await;
 }

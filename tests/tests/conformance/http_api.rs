@@ -12,10 +12,10 @@ use tests::conformance::run_all;
 static TURN: Mutex<()> = Mutex::new(());
 
 fn check(program: &Program) {
-    let folder = Path::new("conformance");
+    let dir = Path::new("conformance");
     let update = std::env::var_os("UPDATE").is_some();
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    let report = run_all(program, folder, update);
+    let report = run_all(program, dir, update);
     println!("{} cases, {} differences", report.cases, report.failures.len());
     assert!(report.failures.is_empty(), "{}", report.failures.join("\n"));
 }

@@ -16,7 +16,7 @@ use tests::jwt::Signer;
 use tests::{Agent, Program, eventually, http};
 
 const ROOT: &str = "11111111-2222-4333-8444-555555555555";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn now() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("after 1970").as_secs()
@@ -25,15 +25,16 @@ fn now() -> u64 {
 fn call(agent: &Agent, method: &str, path: &str, token: &str, body: &Value) -> (u16, String) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let address = agent.address().port(8500);
-    let answer = http::request(address, method, &format!("/v1/{path}"), &[("X-Consul-Token", token)], body.as_bytes());
-    let answer = answer.expect("an answer");
-    (answer.status, answer.text())
+    let response =
+        http::request(address, method, &format!("/v1/{path}"), &[("X-Consul-Token", token)], body.as_bytes());
+    let response = response.expect("an answer");
+    (response.status, response.text())
 }
 
 fn start(program: &Program) -> Agent {
     let config = format!(r#"-hcl=acl {{ enabled = true default_policy = "deny" tokens {{ master = "{ROOT}" }} }}"#);
     let agent = Agent::server(program, &["-node=n1", &config]);
-    eventually("the new ACL system", PATIENCE, || match call(&agent, "GET", "acl/policies", ROOT, &Value::Null) {
+    eventually("the new ACL system", TIMEOUT, || match call(&agent, "GET", "acl/policies", ROOT, &Value::Null) {
         (200, _) => Ok(()),
         (status, text) => Err(format!("{status} {text}")),
     });
@@ -62,9 +63,9 @@ fn programs() -> Vec<Program> {
 #[test]
 fn tokens_of_an_issuer_with_a_key_set() {
     let signer = Arc::new(Mutex::new(Signer::new()));
-    let shown = Arc::clone(&signer);
+    let rendered = Arc::clone(&signer);
     let issuer = HttpsServer::start(move |request| match request.path.as_str() {
-        "/keys" => (200, shown.lock().expect("nobody panicked").key_set()),
+        "/keys" => (200, rendered.lock().expect("nobody panicked").key_set()),
         _ => (404, String::new()),
     });
     for program in programs() {
@@ -106,12 +107,12 @@ fn tokens_of_an_issuer_with_a_key_set() {
         // From here on, the issuer signs with another key.
         let old = sign(&claims("Boss", json!(["dev"])));
         *signer.lock().expect("nobody panicked") = Signer::new();
-        eventually("the new key", PATIENCE, || {
+        eventually("the new key", TIMEOUT, || {
             login(&agent, "j", &sign(&claims("Boss", json!(["dev"])))).map_err(|e| e.1)
         });
         if !program.is_oracle {
-            let why = "no known key successfully validated the token signature";
-            assert_eq!(login(&agent, "j", &old), Err((500, why.to_owned())));
+            let reason = "no known key successfully validated the token signature";
+            assert_eq!(login(&agent, "j", &old), Err((500, reason.to_owned())));
         }
     }
 }
@@ -119,7 +120,7 @@ fn tokens_of_an_issuer_with_a_key_set() {
 #[test]
 fn tokens_of_an_issuer_that_describes_itself() {
     let signer = Arc::new(Signer::new());
-    let (shown, own) = (Arc::clone(&signer), Arc::new(Mutex::new(String::new())));
+    let (rendered, own) = (Arc::clone(&signer), Arc::new(Mutex::new(String::new())));
     let url = Arc::clone(&own);
     let issuer = HttpsServer::start(move |request| {
         let own = url.lock().expect("nobody panicked").clone();
@@ -130,7 +131,7 @@ fn tokens_of_an_issuer_that_describes_itself() {
                     "token_endpoint": own, "id_token_signing_alg_values_supported": ["ES256"]})
                 .to_string(),
             ),
-            "/jwks" => (200, shown.key_set()),
+            "/jwks" => (200, rendered.key_set()),
             _ => (404, String::new()),
         }
     });
@@ -204,12 +205,12 @@ fn service_accounts_of_kubernetes() {
         );
         let token = login(&agent, "k", &named("web")).expect("a token");
         assert_eq!(token["ServiceIdentities"][0]["ServiceName"], "frontend");
-        for (name, why) in [
+        for (name, reason) in [
             ("user", "lookup failed: unexpected username format"),
             ("old", "lookup failed: [invalid bearer token, Token has expired]"),
             ("nobody", "lookup failed: service account jwt not valid"),
         ] {
-            assert_eq!(login(&agent, "k", &named(name)), Err((500, why.to_owned())), "{}", program.path().display());
+            assert_eq!(login(&agent, "k", &named(name)), Err((500, reason.to_owned())), "{}", program.path().display());
         }
         // Users with read permission must not see secrets in Concord.
         if !program.is_oracle {
@@ -447,8 +448,8 @@ impl Provider {
 
 fn provider() -> (HttpsServer, Arc<Mutex<Provider>>) {
     let provider = Arc::new(Mutex::new(Provider { signer: Signer::new(), url: String::new(), logins: Vec::new() }));
-    let answers = Arc::clone(&provider);
-    let server = HttpsServer::start(move |request| answers.lock().expect("nobody panicked").answer(request));
+    let responses = Arc::clone(&provider);
+    let server = HttpsServer::start(move |request| responses.lock().expect("nobody panicked").answer(request));
     provider.lock().expect("nobody panicked").url = server.url();
     (server, provider)
 }
@@ -484,8 +485,8 @@ fn users_log_in_through_an_oidc_provider() {
     let url = || {
         let (status, text) = begin(redirect);
         assert_eq!(status, 200, "{text}");
-        let shown: Value = serde_json::from_str(&text).expect("JSON");
-        shown["AuthURL"].as_str().expect("a URL").to_owned()
+        let rendered: Value = serde_json::from_str(&text).expect("JSON");
+        rendered["AuthURL"].as_str().expect("a URL").to_owned()
     };
     let log_in = |code: &str| provider.lock().expect("nobody panicked").log_in(&url(), code);
     let back = |state: &str, code: &str, nonce: &str| {
@@ -525,8 +526,8 @@ fn the_command_line_logs_in_and_out() {
     let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a free port").port();
     let listen = format!("localhost:{port}");
     let agent = with_provider(&server, &format!("http://{listen}/oidc/callback"));
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = |name: &str| folder.path().join(name).to_str().expect("UTF-8").to_owned();
+    let dir = tempfile::tempdir().expect("a folder");
+    let file = |name: &str| dir.path().join(name).to_str().expect("UTF-8").to_owned();
     let consul = |words: &[&str], token: &str| {
         let mut command = Command::new(Program::ours().path());
         command.args(words).env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string());
@@ -535,21 +536,21 @@ fn the_command_line_logs_in_and_out() {
     };
     let run = |words: &[&str], token: &str| output_of(consul(words, token));
     let config = json!({"JWTValidationPubKeys": [signer.public_key], "ClaimMappings": {"name": "name"}}).to_string();
-    let (done, shown) =
+    let (done, rendered) =
         run(&["acl", "auth-method", "create", "-name=j", "-type=jwt", "-config", &config, "-max-token-ttl=5m"], ROOT);
     assert!(
-        done && shown
+        done && rendered
             .starts_with("Name:          j\nType:          jwt\nDescription:   \nMaxTokenTTL:   5m0s\nConfig:\n{\n"),
-        "{shown}"
+        "{rendered}"
     );
-    let (done, shown) = run(
+    let (done, rendered) = run(
         &["acl", "binding-rule", "create", "-method=j", "-bind-name", "s-${value.name}", "-selector", "value.name!=x"],
         ROOT,
     );
     assert!(
-        done && shown
+        done && rendered
             .ends_with("BindType:     service\nBindName:     s-${value.name}\nSelector:     value.name!=x\n\n"),
-        "{shown}"
+        "{rendered}"
     );
     std::fs::write(file("bearer"), signer.sign(&json!({"exp": now() + 60, "name": "w"}))).expect("written");
     let (bearer, sink) =
@@ -580,9 +581,9 @@ fn the_command_line_logs_in_and_out() {
     let address = std::net::ToSocketAddrs::to_socket_addrs(&*listen)
         .expect("localhost")
         .find(|a| std::net::TcpStream::connect(a).is_ok());
-    let answer =
+    let response =
         http::request(address.expect("it listens"), "GET", &format!("/oidc/callback?code=c1&state={state}"), &[], b"");
-    assert_eq!(answer.expect("an answer").status, 200);
+    assert_eq!(response.expect("an answer").status, 200);
     assert!(child.wait().expect("it ends").success());
     drop(out.read_to_string(&mut line));
     let secret = std::fs::read_to_string(file("sink")).expect("the sink");

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tests::dns::Question;
 use tests::{Agent, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const TELEMETRY: &str = "-hcl=telemetry { prometheus_retention_time = \"10m\" disable_hostname = true }";
 
 /// Sends requests of every type to generate metrics. The responses are ignored.
@@ -37,24 +37,24 @@ fn walk(agent: &Agent) {
             ("PUT", "/v1/agent/service/deregister/web", ""),
             ("GET", "/v1/kv/a?index=1000000&wait=10ms", ""),
         ] {
-            let answer = agent.request(method, path, body.as_bytes());
-            assert!(answer.is_ok(), "round {round}: {method} {path}: {answer:?}");
+            let response = agent.request(method, path, body.as_bytes());
+            assert!(response.is_ok(), "round {round}: {method} {path}: {response:?}");
         }
         let mut octets: Vec<String> = agent.address().to_string().split('.').map(str::to_owned).collect();
         octets.reverse();
         let reverse = format!("{}.in-addr.arpa PTR", octets.join("."));
         for question in ["consul.service.consul A", &reverse] {
-            let answer = Question::parse(question).ask(agent.address().port(8600));
-            assert!(answer.is_ok(), "{question}: {answer:?}");
+            let response = Question::parse(question).send_request(agent.address().port(8600));
+            assert!(response.is_ok(), "{question}: {response:?}");
         }
     }
 }
 
 /// Returns the names of all samples in a Prometheus scrape.
 fn scraped(agent: &Agent) -> BTreeSet<String> {
-    let answer = agent.request("GET", "/v1/agent/metrics?format=prometheus", b"").unwrap();
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    let text = answer.text();
+    let response = agent.request("GET", "/v1/agent/metrics?format=prometheus", b"").unwrap();
+    assert_eq!(response.status, 200, "{}", response.text());
+    let text = response.text();
     let samples = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     samples.filter_map(|line| Some(line.split(['{', ' ']).next()?.to_owned())).collect()
 }
@@ -65,7 +65,7 @@ fn names(expression: &str) -> impl Iterator<Item = String> {
     words.filter(|word| word.starts_with("consul_") || word.starts_with("process_")).map(str::to_owned)
 }
 
-fn asked_for(dashboard: &Value) -> BTreeSet<String> {
+fn queried_metrics(dashboard: &Value) -> BTreeSet<String> {
     let panels = dashboard["panels"].as_array().expect("panels");
     let targets = panels.iter().filter_map(|panel| panel["targets"].as_array()).flatten();
     targets.flat_map(|target| names(target["expr"].as_str().expect("an expression")).collect::<Vec<_>>()).collect()
@@ -75,7 +75,7 @@ fn asked_for(dashboard: &Value) -> BTreeSet<String> {
 fn a_scrape_has_every_metric_of_the_dashboard() {
     let path = "../charts/concord/dashboards/concord.json";
     let dashboard: Value = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
-    let wanted = asked_for(&dashboard);
+    let wanted = queried_metrics(&dashboard);
     assert!(wanted.len() > 30, "the dashboard is missing: {wanted:?}");
     let first = Agent::start(&Program::ours(), &["-server", "-bootstrap-expect=3", "-node=s1", TELEMETRY]);
     let join = format!("-retry-join={}", first.address());
@@ -88,7 +88,7 @@ fn a_scrape_has_every_metric_of_the_dashboard() {
         agent.wait_for_leader();
         walk(agent);
     }
-    eventually("all metrics of the dashboard", PATIENCE, || {
+    eventually("all metrics of the dashboard", TIMEOUT, || {
         let found: BTreeSet<String> = others.iter().chain([&first]).flat_map(scraped).collect();
         let missing: Vec<&String> = wanted.iter().filter(|name| !found.contains(*name)).collect();
         if missing.is_empty() { Ok(()) } else { Err(format!("missing: {missing:?}")) }
@@ -106,7 +106,7 @@ fn kinds(agent: &Agent) -> BTreeSet<String> {
 fn all_metrics_of_consul_exist_or_are_listed_as_missing() {
     let Some(oracle) = Program::oracle() else { return };
     let text = std::fs::read_to_string("metrics/missing.txt").unwrap();
-    let excused: Vec<(&str, &str)> = text
+    let exceptions: Vec<(&str, &str)> = text
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
         .map(|line| line.split_once(' ').expect("a name and a reason"))
@@ -115,15 +115,15 @@ fn all_metrics_of_consul_exist_or_are_listed_as_missing() {
     walk(&theirs);
     walk(&ours);
     let theirs = kinds(&theirs);
-    eventually("the metrics of Consul", PATIENCE, || {
+    eventually("the metrics of Consul", TIMEOUT, || {
         let ours = kinds(&ours);
-        let is_excused = |row: &str| {
+        let is_exception = |row: &str| {
             let name = row.split(' ').next().unwrap_or_default();
-            excused
+            exceptions
                 .iter()
                 .any(|(wanted, _)| wanted.strip_suffix('*').map_or(name == *wanted, |head| name.starts_with(head)))
         };
-        let missing: Vec<&String> = theirs.iter().filter(|row| !ours.contains(*row) && !is_excused(row)).collect();
+        let missing: Vec<&String> = theirs.iter().filter(|row| !ours.contains(*row) && !is_exception(row)).collect();
         if missing.is_empty() { Ok(()) } else { Err(format!("missing, and no reason is named: {missing:#?}")) }
     });
     // The JSON format has the same names: gauges, counters and samples of the last interval.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tests::{Agent, Program, eventually, http};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const ROOT: &str = "11111111-2222-4333-8444-555555555555";
 const SETTINGS: &str = r#"-hcl=primary_datacenter = "dc1" connect { enabled = true } acl { enabled = true default_policy = "allow"
     tokens { master = "11111111-2222-4333-8444-555555555555" } }"#;
@@ -211,7 +211,7 @@ const QUESTIONS: &[&str] = &[
     "operator/autopilot/configuration",
 ];
 
-fn ask(agent: &Agent, method: &str, path: &str, body: &[u8]) -> http::Response {
+fn send_request(agent: &Agent, method: &str, path: &str, body: &[u8]) -> http::Response {
     let path = format!("/v1/{path}");
     http::request(agent.address().port(8500), method, &path, &[("X-Consul-Token", ROOT)], body).expect("an answer")
 }
@@ -221,13 +221,13 @@ fn fill(agent: &Agent, certificate: &str) -> String {
     for (method, path, body) in FILLING {
         let path = path.replace("SESSION", &session);
         let body = body.replace("SESSION", &session).replace("CERTIFICATE", &certificate.replace('\n', "\\n"));
-        let answer = ask(agent, method, &path, body.as_bytes());
-        assert_eq!(answer.status, 200, "{method} {path}: {}", answer.text());
+        let response = send_request(agent, method, &path, body.as_bytes());
+        assert_eq!(response.status, 200, "{method} {path}: {}", response.text());
         if path == "session/create" && session.is_empty() {
-            answer.json()["ID"].as_str().expect("an id").clone_into(&mut session);
+            response.json()["ID"].as_str().expect("an id").clone_into(&mut session);
         }
     }
-    let binary = ask(agent, "PUT", "kv/app/binary", b"\xff\x00\x01bin");
+    let binary = send_request(agent, "PUT", "kv/app/binary", b"\xff\x00\x01bin");
     assert_eq!(binary.status, 200);
     session
 }
@@ -240,9 +240,9 @@ const BUILTIN_POLICIES: &str = "00000000-0000-0000-0000-";
 
 /// Returns a response without the data about the servers themselves, which differ.
 fn compared(agent: &Agent, question: &str) -> Value {
-    let answer = ask(agent, "GET", question, b"");
-    assert_eq!(answer.status, 200, "{question}: {}", answer.text());
-    let mut value = answer.json();
+    let response = send_request(agent, "GET", question, b"");
+    assert_eq!(response.status, 200, "{question}: {}", response.text());
+    let mut value = response.json();
     match &mut value {
         Value::Array(rows) => {
             rows.retain(|row| !matches!(row["Node"].as_str(), Some("old1" | "new1")));
@@ -267,14 +267,14 @@ fn compared(agent: &Agent, question: &str) -> Value {
         _ => {}
     }
     if question.starts_with("connect/intentions") {
-        keep_what_intentions_say(&mut value);
+        strip_computed_fields(&mut value);
     }
     hide_newer_fields(&mut value);
     value
 }
 
 /// Removes the fields of intentions that newer versions of Consul omit or compute differently.
-fn keep_what_intentions_say(value: &mut Value) {
+fn strip_computed_fields(value: &mut Value) {
     const KEPT: [&str; 5] = ["ID", "SourceName", "DestinationName", "Action", "Precedence"];
     let lists: Vec<&mut Value> = match value {
         Value::Object(by_name) => by_name.values_mut().collect(),
@@ -313,15 +313,15 @@ fn upload_and_hang_up(agent: &Agent, claimed: usize, bytes: &[u8]) {
 }
 
 fn refuse_what_is_damaged(ours: &Agent, archive: &[u8]) {
-    let before = ask(ours, "GET", "kv/?recurse", b"").json();
+    let before = send_request(ours, "GET", "kv/?recurse", b"").json();
     upload_and_hang_up(ours, archive.len(), &archive[..archive.len() / 2]);
     let mut damaged = archive.to_vec();
     let middle = damaged.len() / 2;
     damaged[middle] ^= 0x55;
     for bad in [&damaged[..], &archive[..archive.len() / 2], b"no archive"] {
-        let refused = ask(ours, "PUT", "snapshot", bad);
+        let refused = send_request(ours, "PUT", "snapshot", bad);
         assert_eq!(refused.status, 500, "{}", refused.text());
-        assert_eq!(ask(ours, "GET", "kv/?recurse", b"").json(), before, "{}", refused.text());
+        assert_eq!(send_request(ours, "GET", "kv/?recurse", b"").json(), before, "{}", refused.text());
     }
 }
 
@@ -331,8 +331,8 @@ fn signs_with_the_key_that_came_along(ours: &Agent) {
         let text = text.as_str().expect("a certificate").as_bytes();
         x509_parser::pem::parse_x509_pem(text).expect("PEM").1
     };
-    let roots = ask(ours, "GET", "connect/ca/roots", b"").json();
-    let leaf = ask(ours, "GET", "agent/connect/ca/leaf/web", b"");
+    let roots = send_request(ours, "GET", "connect/ca/roots", b"").json();
+    let leaf = send_request(ours, "GET", "agent/connect/ca/leaf/web", b"");
     assert_eq!(leaf.status, 200, "{}", leaf.text());
     let (root, leaf) = (der(&roots["Roots"][0]["RootCert"]), der(&leaf.json()["CertPEM"]));
     let (root, leaf) = (root.parse_x509().expect("a certificate"), leaf.parse_x509().expect("a certificate"));
@@ -343,32 +343,34 @@ fn signs_with_the_key_that_came_along(ours: &Agent) {
 fn a_server_answers_as_the_consul_whose_snapshot_it_was_given() {
     let Some(oracle) = Program::oracle() else { return };
     let theirs = Agent::server(&oracle, &["-node=old1", SETTINGS]);
-    eventually("the server to be in its catalog, and its authority", PATIENCE, || {
-        let (node, roots) =
-            (ask(&theirs, "GET", "catalog/node/old1", b""), ask(&theirs, "GET", "connect/ca/roots", b""));
+    eventually("the server to be in its catalog, and its authority", TIMEOUT, || {
+        let (node, roots) = (
+            send_request(&theirs, "GET", "catalog/node/old1", b""),
+            send_request(&theirs, "GET", "connect/ca/roots", b""),
+        );
         let is_ready = node.status == 200 && !node.json().is_null() && roots.status == 200;
         if is_ready && roots.json()["ActiveRootID"] != "" { Ok(()) } else { Err(roots.text()) }
     });
-    let roots = ask(&theirs, "GET", "connect/ca/roots", b"").json();
+    let roots = send_request(&theirs, "GET", "connect/ca/roots", b"").json();
     let session = fill(&theirs, roots["Roots"][0]["RootCert"].as_str().expect("a certificate"));
-    eventually("the coordinate", PATIENCE, || {
-        let known = ask(&theirs, "GET", "coordinate/node/ext1", b"");
+    eventually("the coordinate", TIMEOUT, || {
+        let known = send_request(&theirs, "GET", "coordinate/node/ext1", b"");
         if known.status == 200 { Ok(()) } else { Err(known.text()) }
     });
-    eventually("tokens of the old kind to get accessors", PATIENCE, || {
-        let tokens = ask(&theirs, "GET", "acl/tokens", b"").json();
+    eventually("tokens of the old kind to get accessors", TIMEOUT, || {
+        let tokens = send_request(&theirs, "GET", "acl/tokens", b"").json();
         let is_new = |token: &Value| token["AccessorID"] != "";
         if tokens.as_array().is_some_and(|all| all.iter().all(is_new)) { Ok(()) } else { Err(tokens.to_string()) }
     });
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("theirs.snap");
-    let archive = ask(&theirs, "GET", "snapshot", b"");
+    let dir = tempfile::tempdir().expect("a folder");
+    let file = dir.path().join("theirs.snap");
+    let archive = send_request(&theirs, "GET", "snapshot", b"");
     assert_eq!(archive.status, 200);
     std::fs::write(&file, &archive.body).expect("it is written");
 
     let mut ours = Agent::server(&Program::ours(), &["-node=new1", SETTINGS]);
-    eventually("the root token", PATIENCE, || {
-        let put = ask(&ours, "PUT", "kv/mine", b"stays until it is replaced");
+    eventually("the root token", TIMEOUT, || {
+        let put = send_request(&ours, "PUT", "kv/mine", b"stays until it is replaced");
         if put.status == 200 { Ok(()) } else { Err(put.text()) }
     });
     refuse_what_is_damaged(&ours, &archive.body);
@@ -388,7 +390,7 @@ fn a_server_answers_as_the_consul_whose_snapshot_it_was_given() {
             .map(|((ours, theirs), question)| format!("{question}\n  ours:   {ours}\n  theirs: {theirs}"))
             .collect();
         assert!(differences.is_empty(), "life {lives}:\n{}", differences.join("\n"));
-        assert_eq!(ask(&ours, "GET", "kv/mine", b"").status, 404);
+        assert_eq!(send_request(&ours, "GET", "kv/mine", b"").status, 404);
         if lives == 1 {
             ours.restart();
             ours.wait_for_leader();
@@ -396,13 +398,14 @@ fn a_server_answers_as_the_consul_whose_snapshot_it_was_given() {
     }
     signs_with_the_key_that_came_along(&ours);
     // The restored lock must be held: other sessions cannot acquire it, and its owner can release it.
-    let other = ask(&ours, "PUT", "session/create", &json!({"Node": "ext1", "Checks": []}).to_string().into_bytes());
+    let other =
+        send_request(&ours, "PUT", "session/create", &json!({"Node": "ext1", "Checks": []}).to_string().into_bytes());
     let other = other.json()["ID"].as_str().expect("an id").to_owned();
-    assert_eq!(ask(&ours, "PUT", &format!("kv/lock/x?acquire={other}"), b"").text().trim(), "false");
-    assert_eq!(ask(&ours, "PUT", &format!("kv/lock/x?release={session}"), b"free").text().trim(), "true");
-    assert!(ask(&ours, "PUT", &format!("session/renew/{session}"), b"").text().contains(&session));
+    assert_eq!(send_request(&ours, "PUT", &format!("kv/lock/x?acquire={other}"), b"").text().trim(), "false");
+    assert_eq!(send_request(&ours, "PUT", &format!("kv/lock/x?release={session}"), b"free").text().trim(), "true");
+    assert!(send_request(&ours, "PUT", &format!("session/renew/{session}"), b"").text().contains(&session));
     // A prepared query must still be deleted with its session.
-    assert_eq!(ask(&ours, "GET", "query/bound/execute", b"").status, 200);
-    assert_eq!(ask(&ours, "PUT", &format!("session/destroy/{session}"), b"").status, 200);
-    assert_eq!(ask(&ours, "GET", "query/bound/execute", b"").status, 404);
+    assert_eq!(send_request(&ours, "GET", "query/bound/execute", b"").status, 200);
+    assert_eq!(send_request(&ours, "PUT", &format!("session/destroy/{session}"), b"").status, 200);
+    assert_eq!(send_request(&ours, "GET", "query/bound/execute", b"").status, 404);
 }

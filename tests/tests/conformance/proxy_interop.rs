@@ -5,7 +5,7 @@ use std::time::Duration;
 use tests::proxies::{RunningProxy, connect, echo_at};
 use tests::{Agent, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn proxies_of_both_programs_understand_each_other() {
@@ -21,6 +21,6 @@ fn proxies_of_both_programs_understand_each_other() {
         let inbound = ["-service", &name, "-listen", &listen, "-service-addr", &local, "-register"];
         let _called = RunningProxy::start(called, &agent, &inbound);
         let _caller = RunningProxy::start(caller, &agent, &["-service", "web", "-upstream", &upstream]);
-        eventually(&format!("a connection to {name}"), PATIENCE, || connect(address.port(port + 1)));
+        eventually(&format!("a connection to {name}"), TIMEOUT, || connect(address.port(port + 1)));
     }
 }

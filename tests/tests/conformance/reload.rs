@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 use tests::{Agent, Program, eventually, http};
 
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 fn write(path: &Path, settings: &serde_json::Value) {
     std::fs::write(path, settings.to_string()).unwrap();
@@ -16,8 +16,8 @@ fn write(path: &Path, settings: &serde_json::Value) {
 
 #[test]
 fn a_reload_applies_what_it_can_and_names_the_rest() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("agent.json");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("agent.json");
     write(
         &path,
         &json!({"node_meta": {"rack": "1"}, "telemetry": {"disable_hostname": true}, "services": [{"name": "old"}]}),
@@ -28,12 +28,12 @@ fn a_reload_applies_what_it_can_and_names_the_rest() {
         let nodes = agent.get_json("/v1/catalog/nodes");
         nodes[0]["Meta"]["rack"].as_str().unwrap_or_default().to_owned()
     };
-    eventually("the node in the catalog", PATIENCE, || match meta_of_the_catalog() {
+    eventually("the node in the catalog", TIMEOUT, || match meta_of_the_catalog() {
         rack if rack == "1" => Ok(()),
         rack => Err(rack),
     });
     // The metrics are available after the end of the interval.
-    eventually("times of requests", PATIENCE, || {
+    eventually("times of requests", TIMEOUT, || {
         let samples = agent.get_json("/v1/agent/metrics")["Samples"].to_string();
         if samples.contains("consul.api.http") { Ok(()) } else { Err(samples) }
     });
@@ -48,7 +48,7 @@ fn a_reload_applies_what_it_can_and_names_the_rest() {
         }),
     );
     agent.signal(Signal::SIGHUP);
-    eventually("the new metadata in the catalog", PATIENCE, || match meta_of_the_catalog() {
+    eventually("the new metadata in the catalog", TIMEOUT, || match meta_of_the_catalog() {
         rack if rack == "2" => Ok(()),
         rack => Err(rack),
     });
@@ -72,17 +72,17 @@ fn a_reload_applies_what_it_can_and_names_the_rest() {
 
     // An invalid file must change nothing and return an error.
     std::fs::write(&path, "{\"log_levle\": \"warn\"}").unwrap();
-    let answer = agent.request("PUT", "/v1/agent/reload", b"").unwrap();
-    assert_eq!(answer.status, 500);
-    assert!(answer.text().contains("did you mean \"log_level\"?"), "{}", answer.text());
+    let response = agent.request("PUT", "/v1/agent/reload", b"").unwrap();
+    assert_eq!(response.status, 500);
+    assert!(response.text().contains("did you mean \"log_level\"?"), "{}", response.text());
     assert!(agent.get_json("/v1/agent/services").get("new").is_some());
 }
 
 /// Returns the effects of the settings below on requests: method and path, status, body (of refused ones), and whether
 /// the added header is present.
 fn answers(program: &Program) -> Vec<(String, u16, String, bool)> {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("agent.json");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("agent.json");
     let settings = json!({"http_config": {
         "block_endpoints": ["/v1/agent/self", "/v1/event"],
         "allow_write_http_from": ["10.0.0.0/8"],
@@ -105,12 +105,12 @@ fn answers(program: &Program) -> Vec<(String, u16, String, bool)> {
         ("GET", "/v1/nothing"),
         ("GET", "/"),
     ];
-    let ask = |(method, path): (&str, &str)| {
-        let answer = http::request(agent.address().port(8500), method, path, &[], b"").unwrap();
-        let body = if answer.status == 403 { answer.text() } else { String::new() };
-        (format!("{method} {path}"), answer.status, body, answer.header("X-Mine") == Some("yes"))
+    let send_request = |(method, path): (&str, &str)| {
+        let response = http::request(agent.address().port(8500), method, path, &[], b"").unwrap();
+        let body = if response.status == 403 { response.text() } else { String::new() };
+        (format!("{method} {path}"), response.status, body, response.header("X-Mine") == Some("yes"))
     };
-    requests.map(ask).into()
+    requests.map(send_request).into()
 }
 
 #[test]

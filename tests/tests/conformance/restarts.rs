@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tests::{Agent, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Registers the checks and sets their status before the restart.
 fn register(agent: &Agent) {
@@ -26,7 +26,7 @@ fn register(agent: &Agent) {
     agent.put("/v1/agent/check/pass/ttl-lapsing?note=fine", "");
     agent.put("/v1/agent/check/update/on-node", r#"{"Status":"passing","Output":"all good"}"#);
     agent.put("/v1/agent/service/maintenance/web?enable=true&reason=upgrade", "");
-    eventually("the lapse of a check", PATIENCE, || {
+    eventually("the lapse of a check", TIMEOUT, || {
         let checks = agent.get_json("/v1/agent/checks");
         if checks["ttl-lapsing"]["Status"] == "critical" { Ok(()) } else { Err(checks.to_string()) }
     });
@@ -37,13 +37,14 @@ fn known(agent: &Agent) -> Value {
     let services = agent.get_json("/v1/agent/services");
     let services: Vec<&String> = services.as_object().expect("an object").keys().collect();
     let checks = agent.get_json("/v1/agent/checks");
-    let mut shown = serde_json::Map::new();
+    let mut rendered = serde_json::Map::new();
     for (id, check) in checks.as_object().expect("an object") {
         // A check that ran or expired since the start may have new output.
         let output = if check["Type"] == "ttl" && id != "ttl-lapsing" { &check["Output"] } else { &Value::Null };
-        shown.insert(id.clone(), json!([check["Status"], output, check["Notes"], check["Type"], check["ServiceID"]]));
+        rendered
+            .insert(id.clone(), json!([check["Status"], output, check["Notes"], check["Type"], check["ServiceID"]]));
     }
-    json!({"services": services, "checks": shown})
+    json!({"services": services, "checks": rendered})
 }
 
 fn after_a_restart(program: &Program) -> Value {
@@ -51,9 +52,9 @@ fn after_a_restart(program: &Program) -> Value {
     register(&agent);
     agent.restart();
     agent.wait_for_leader();
-    let shown = known(&agent);
+    let rendered = known(&agent);
     // The catalog must contain the same status.
-    eventually("the catalog", PATIENCE, || {
+    eventually("the catalog", TIMEOUT, || {
         let rows = agent.get_json("/v1/health/checks/web");
         let rows = rows.as_array().expect("a list");
         let status = |id: &str| rows.iter().find(|row| row["CheckID"] == id).map(|row| row["Status"].clone());
@@ -64,7 +65,7 @@ fn after_a_restart(program: &Program) -> Value {
             Err(json!(rows).to_string())
         }
     });
-    shown
+    rendered
 }
 
 #[test]

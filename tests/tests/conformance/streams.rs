@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tests::{Agent, Program};
 
 /// Timeout for an event on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An event.
 #[derive(Debug, PartialEq)]
@@ -24,7 +24,7 @@ struct Stream(BufReader<TcpStream>);
 impl Stream {
     fn open(agent: &Agent, path: &str, last: Option<u64>) -> Self {
         let mut socket = TcpStream::connect(agent.address().port(8500)).expect("the agent listens");
-        socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         let last = last.map(|id| format!("Last-Event-ID: {id}\r\n")).unwrap_or_default();
         write!(socket, "GET {path} HTTP/1.1\r\nHost: x\r\n{last}\r\n").expect("the request is taken");
         Self(BufReader::new(socket))

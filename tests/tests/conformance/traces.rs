@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tests::{Agent, Program, eventually, http};
 
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CALLER: &str = "00f067aa0ba902b7";
 
@@ -23,11 +23,11 @@ impl Collector {
     fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (address, bodies) = (listener.local_addr().unwrap(), Arc::<Mutex<Vec<Value>>>::default());
-        let kept = bodies.clone();
+        let retained = bodies.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming() {
-                let (kept, stream) = (kept.clone(), stream.unwrap());
-                std::thread::spawn(move || serve(stream, &kept));
+                let (retained, stream) = (retained.clone(), stream.unwrap());
+                std::thread::spawn(move || serve(stream, &retained));
             }
         });
         Self { address, bodies }
@@ -52,7 +52,7 @@ impl Collector {
 }
 
 /// Responds to the requests of one connection.
-fn serve(stream: TcpStream, kept: &Mutex<Vec<Value>>) {
+fn serve(stream: TcpStream, retained: &Mutex<Vec<Value>>) {
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let mut stream = stream;
     loop {
@@ -75,7 +75,7 @@ fn serve(stream: TcpStream, kept: &Mutex<Vec<Value>>) {
         let lower = head.to_ascii_lowercase();
         assert!(head.starts_with("POST /v1/traces HTTP/1.1"), "{head}");
         assert!(lower.contains("content-type: application/json") && lower.contains("x-key: abc"), "{head}");
-        kept.lock().unwrap().push(serde_json::from_slice(&body).unwrap());
+        retained.lock().unwrap().push(serde_json::from_slice(&body).unwrap());
         stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n{}").unwrap();
     }
 }
@@ -94,13 +94,13 @@ fn a_write_is_one_trace_from_http_over_rpc_to_raft() {
     let headers = [("traceparent", &*format!("00-{TRACE}-{CALLER}-01"))];
     let write = |headers: &[(&str, &str)]| {
         let path = "/v1/kv/secret-name?token=secret-token";
-        let answer = http::request(client.address().port(8500), "PUT", path, headers, b"x").unwrap();
-        assert_eq!(answer.status, 200, "{}", answer.text());
+        let response = http::request(client.address().port(8500), "PUT", path, headers, b"x").unwrap();
+        assert_eq!(response.status, 200, "{}", response.text());
     };
     // The request has no trace context, so it must not create spans.
     write(&[]);
     write(&headers);
-    let spans = eventually("the whole trace", PATIENCE, || {
+    let spans = eventually("the whole trace", TIMEOUT, || {
         let spans = collector.spans(TRACE);
         if spans.len() >= 5 { Ok(spans) } else { Err(format!("{spans:#?}")) }
     });
@@ -133,9 +133,9 @@ fn the_log_level_is_changed_while_an_agent_runs() {
     assert_eq!(agent.output_of(&["log-level"]), "INFO\n");
     assert!(!agent.log().contains("[DEBUG]"));
     assert_eq!(agent.output_of(&["log-level", "debug"]), "DEBUG\n");
-    eventually("debug lines", PATIENCE, || {
-        let answer = agent.request("GET", "/v1/kv/?bad", b"");
-        if agent.log().contains("[DEBUG]") { Ok(()) } else { Err(format!("{answer:?}")) }
+    eventually("debug lines", TIMEOUT, || {
+        let response = agent.request("GET", "/v1/kv/?bad", b"");
+        if agent.log().contains("[DEBUG]") { Ok(()) } else { Err(format!("{response:?}")) }
     });
     let refused = agent.command(&["log-level", "loud"]);
     let text = String::from_utf8_lossy(&refused.stderr).into_owned();

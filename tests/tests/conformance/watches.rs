@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::json;
 use tests::{Agent, Program, eventually};
 
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Starts a web server that returns status 200 and forwards the received requests to a channel.
 fn listener() -> (u16, mpsc::Receiver<String>) {
@@ -47,14 +47,14 @@ fn header<'a>(request: &'a str, name: &str) -> &'a str {
 }
 
 /// Runs an agent with watches, changes the watched data, and returns the data that the handlers received.
-fn story(program: &Program) -> (Vec<String>, String) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let told = folder.path().join("told");
+fn scenario(program: &Program) -> (Vec<String>, String) {
+    let dir = tempfile::tempdir().expect("a folder");
+    let reported = dir.path().join("told");
     let (port, requests) = listener();
-    let config = folder.path().join("watches.json");
+    let config = dir.path().join("watches.json");
     let hook = format!("http://127.0.0.1:{port}/hook");
     let write = |key: &str| {
-        let script = format!("cat >> {0}", told.display());
+        let script = format!("cat >> {0}", reported.display());
         let request = json!({ "path": hook, "method": "PUT", "header": { "X-Mine": ["yes"] } });
         let watches = json!({ "watches": [
             { "type": "key", "key": key, "args": ["/bin/sh", "-c", script] },
@@ -66,13 +66,13 @@ fn story(program: &Program) -> (Vec<String>, String) {
     write("first");
     let agent = Agent::server(program, &["-node=n1", &format!("-config-file={}", config.display())]);
     let put = |key: &str, value: &str| {
-        let answer = agent.request("PUT", &format!("/v1/kv/{key}"), value.as_bytes()).expect("written");
-        assert_eq!(answer.text(), "true");
+        let response = agent.request("PUT", &format!("/v1/kv/{key}"), value.as_bytes()).expect("written");
+        assert_eq!(response.text(), "true");
     };
     let wait_for = |part: &str| {
-        eventually("the program is told", PATIENCE, || match lines(&told).iter().any(|line| line.contains(part)) {
+        eventually("the program is told", TIMEOUT, || match lines(&reported).iter().any(|line| line.contains(part)) {
             true => Ok(()),
-            false => Err(format!("{:?}\n{}", lines(&told), agent.log())),
+            false => Err(format!("{:?}\n{}", lines(&reported), agent.log())),
         });
     };
     put("first", "one");
@@ -82,7 +82,7 @@ fn story(program: &Program) -> (Vec<String>, String) {
     wait_for("\"Value\":\"dHdv\"");
     put("web/a", "1");
     let request = loop {
-        let request = requests.recv_timeout(PATIENCE).expect("a request");
+        let request = requests.recv_timeout(TIMEOUT).expect("a request");
         if request.contains("web/a") {
             break request;
         }
@@ -104,18 +104,18 @@ fn story(program: &Program) -> (Vec<String>, String) {
         row.to_string()
     };
     let first_line = request.lines().next().unwrap_or_default().to_owned();
-    let mut rows: Vec<String> = lines(&told).iter().map(index_free).filter(|row| row != "null").collect();
+    let mut rows: Vec<String> = lines(&reported).iter().map(index_free).filter(|row| row != "null").collect();
     rows.dedup();
     (rows, format!("{first_line} {}", header(&request, "Content-Type")))
 }
 
 #[test]
 fn handlers_receive_the_same_changes_as_from_consul() {
-    let ours = story(&Program::ours());
+    let ours = scenario(&Program::ours());
     assert_eq!(ours.0.len(), 3, "{ours:?}");
     assert_eq!(ours.1, "PUT /hook HTTP/1.1 application/json");
     if let Some(oracle) = Program::oracle() {
-        assert_eq!(story(&oracle), ours);
+        assert_eq!(scenario(&oracle), ours);
     }
 }
 

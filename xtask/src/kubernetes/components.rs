@@ -13,7 +13,7 @@ use crate::{go, tools};
 /// Programs that are built from one Go module with the same flags.
 struct Group {
     /// Directory in `tests/kubernetes/tools`.
-    folder: &'static str,
+    dir: &'static str,
     /// Name of the cache directory; it contains the version in `go.mod`.
     version: &'static str,
     /// Linker flags besides those that omit debug information.
@@ -27,7 +27,7 @@ type Minutes = u32;
 
 const GROUPS: &[Group] = &[
     Group {
-        folder: "kubernetes",
+        dir: "kubernetes",
         version: "kubernetes-v1.34.4",
         linker_flags: "-X k8s.io/component-base/version.gitVersion=v1.34.4 \
                        -X k8s.io/component-base/version.gitMajor=1 -X k8s.io/component-base/version.gitMinor=34",
@@ -41,8 +41,8 @@ const GROUPS: &[Group] = &[
             ("etcd", "go.etcd.io/etcd/server/v3", 1),
         ],
     },
-    Group { folder: "coredns", version: "coredns-v1.15.0", linker_flags: "", programs: &[("coredns", ".", 2)] },
-    Group { folder: "helm", version: "helm-v3.22.0", linker_flags: "", programs: &[("helm", HELM, 3)] },
+    Group { dir: "coredns", version: "coredns-v1.15.0", linker_flags: "", programs: &[("coredns", ".", 2)] },
+    Group { dir: "helm", version: "helm-v3.22.0", linker_flags: "", programs: &[("helm", HELM, 3)] },
 ];
 
 /// Package of Helm, which only the tests use.
@@ -87,6 +87,6 @@ pub fn ensure(cache: &Path, name: &str) -> Result<PathBuf> {
 }
 
 fn build(group: &Group, package: &str, target: &Path) -> Result<()> {
-    let module = tools::root().join("tests/kubernetes/tools").join(group.folder);
+    let module = tools::root().join("tests/kubernetes/tools").join(group.dir);
     go::build(&module, package, &[&format!("-ldflags=-s -w {}", group.linker_flags)], target)
 }

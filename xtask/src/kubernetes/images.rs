@@ -41,7 +41,7 @@ fn build(cache: &Path, image: &str, target: &Path) -> Result<()> {
         _ => from_busybox(context.path(), r#"CMD ["sh"]"#)?,
     };
     std::fs::write(context.path().join("Dockerfile"), dockerfile)?;
-    bake(context.path(), image, target)
+    build_image(context.path(), image, target)
 }
 
 fn from_program(context: &Path, program: &Path) -> Result<String> {
@@ -63,7 +63,7 @@ fn from_busybox(context: &Path, last_line: &str) -> Result<String> {
 }
 
 /// Creates the empty directories that the Dockerfile copies to `/consul`.
-pub fn make_folders(dist: &Path) -> Result<()> {
+pub fn make_dirs(dist: &Path) -> Result<()> {
     for name in ["data", "config"] {
         std::fs::create_dir_all(dist.join("folders").join(name))?;
     }
@@ -72,7 +72,7 @@ pub fn make_folders(dist: &Path) -> Result<()> {
 
 /// Builds an image of dynamically linked programs, with the libraries of this machine. `settings` are the last lines of
 /// its Dockerfile.
-pub fn bake_programs(programs: &[PathBuf], settings: &str, image: &str, target: &Path) -> Result<()> {
+pub fn image_from_programs(programs: &[PathBuf], settings: &str, image: &str, target: &Path) -> Result<()> {
     let context = tempfile::tempdir()?;
     let root = context.path().join("root");
     for program in programs {
@@ -83,22 +83,22 @@ pub fn bake_programs(programs: &[PathBuf], settings: &str, image: &str, target: 
             copy_into(&root, &Path::new("/").join(library), Path::new(library))?;
         }
     }
-    make_folders(&context.path().join("dist"))?;
+    make_dirs(&context.path().join("dist"))?;
     std::fs::write(context.path().join("Dockerfile"), format!("FROM scratch\nCOPY root/ /\n{settings}\n"))?;
-    bake(context.path(), image, target)
+    build_image(context.path(), image, target)
 }
 
-fn copy_into(root: &Path, file: &Path, place: &Path) -> Result<()> {
-    let copy = root.join(place);
+fn copy_into(root: &Path, file: &Path, destination: &Path) -> Result<()> {
+    let copy = root.join(destination);
     std::fs::create_dir_all(copy.parent().unwrap_or(root))?;
     std::fs::copy(file, &copy).with_context(|| format!("cannot copy {}", file.display()))?;
     Ok(())
 }
 
 /// Builds the Dockerfile in `context` with buildah and writes a Docker archive.
-pub fn bake(context: &Path, image: &str, target: &Path) -> Result<()> {
-    let folder = target.parent().context("an archive has a folder")?;
-    std::fs::create_dir_all(folder)?;
+pub fn build_image(context: &Path, image: &str, target: &Path) -> Result<()> {
+    let dir = target.parent().context("an archive has a folder")?;
+    std::fs::create_dir_all(dir)?;
     // Fixed timestamps make the image reproducible.
     run(buildah(["bud", "--quiet", "--timestamp", "0", "--tag", image, "."]).current_dir(context))?;
     let partial = target.with_extension("partial");

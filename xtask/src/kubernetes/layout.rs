@@ -42,7 +42,7 @@ impl Purpose {
     }
 
     /// Name of the run directory in the cache.
-    fn folder(self) -> &'static str {
+    fn dir(self) -> &'static str {
         match self {
             Self::Use => "run",
             Self::Test => "run-test",
@@ -65,7 +65,7 @@ impl Layout {
     /// Returns the layout of a cluster in the user's cache directory.
     pub fn new(purpose: Purpose) -> Result<Self> {
         let cache = tools::cache()?;
-        Ok(Self { purpose, run: cache.join(purpose.folder()), cache })
+        Ok(Self { purpose, run: cache.join(purpose.dir()), cache })
     }
 
     /// Returns the name of the network namespace with the bridge between the nodes.
@@ -100,7 +100,7 @@ impl Layout {
 
     /// Returns all nodes in order.
     pub fn nodes(&self) -> Vec<Node> {
-        let node = |number| Node { purpose: self.purpose, number, folder: self.run.join(format!("node{number}")) };
+        let node = |number| Node { purpose: self.purpose, number, dir: self.run.join(format!("node{number}")) };
         (1..=NODES).map(node).collect()
     }
 }
@@ -113,7 +113,7 @@ pub struct Node {
     /// Number of the node, starting at 1.
     pub number: usize,
     /// Directory of the node in the run directory.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
 }
 
 impl Node {
@@ -143,6 +143,6 @@ impl Node {
 
     /// Returns the path of containerd's socket.
     pub fn containerd(&self) -> PathBuf {
-        self.folder.join("containerd.sock")
+        self.dir.join("containerd.sock")
     }
 }

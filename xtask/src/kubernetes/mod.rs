@@ -72,7 +72,7 @@ impl Cluster {
         let layout = &self.layout;
         std::fs::create_dir_all(layout.log())?;
         for node in layout.nodes() {
-            std::fs::create_dir_all(&node.folder)?;
+            std::fs::create_dir_all(&node.dir)?;
         }
         // The nodes have no resolver, because nothing outside the cluster is reachable.
         std::fs::write(layout.run.join("resolv.conf"), "nameserver 127.0.0.1\n")?;
@@ -194,15 +194,15 @@ fn for_each_node(cluster: &Cluster, work: impl Fn(&Node) -> Result<()> + Sync) -
 }
 
 /// Repeats a check until it returns true. Errors count as false; the last one is reported after the timeout.
-pub fn wait_until(what: &str, at_most: Duration, mut ask: impl FnMut() -> Result<bool>) -> Result<()> {
+pub fn wait_until(what: &str, at_most: Duration, mut check: impl FnMut() -> Result<bool>) -> Result<()> {
     let start = Instant::now();
     loop {
-        let answer = ask();
-        if matches!(answer, Ok(true)) {
+        let response = check();
+        if matches!(response, Ok(true)) {
             return Ok(());
         }
         if start.elapsed() > at_most {
-            let reason = answer.err().unwrap_or_else(|| anyhow::anyhow!("the condition is still false"));
+            let reason = response.err().unwrap_or_else(|| anyhow::anyhow!("the condition is still false"));
             return Err(reason).with_context(|| format!("{what}: not ready after {} s", at_most.as_secs()));
         }
         std::thread::sleep(POLL);

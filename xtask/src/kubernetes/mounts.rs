@@ -19,7 +19,7 @@ const DIRECTORIES: [(&str, &str); 3] = [PLUGINS, PLUGIN_CONFIG, SOCKETS];
 
 /// Returns the file that keeps the mount namespace of a node.
 pub fn namespace(node: &Node) -> PathBuf {
-    node.folder.with_extension("mounts")
+    node.dir.with_extension("mounts")
 }
 
 /// Creates the mount namespaces. They end with the mount of their files.
@@ -36,10 +36,10 @@ pub fn create(layout: &Layout) -> Result<()> {
 fn create_node(node: &Node) -> Result<()> {
     // containerd mounts the network namespaces of pods here.
     let mut script = "mount -t tmpfs tmpfs /run/netns".to_owned();
-    for (folder, path) in DIRECTORIES {
-        let folder = node.folder.join(folder);
-        std::fs::create_dir_all(&folder)?;
-        script.push_str(&format!(" && mount --bind '{}' {path}", folder.display()));
+    for (dir, path) in DIRECTORIES {
+        let dir = node.dir.join(dir);
+        std::fs::create_dir_all(&dir)?;
+        script.push_str(&format!(" && mount --bind '{}' {path}", dir.display()));
     }
     let file = namespace(node);
     std::fs::write(&file, "")?;

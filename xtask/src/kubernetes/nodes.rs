@@ -18,13 +18,13 @@ const INSTALLED_PLUGINS: &str = "/usr/lib/cni";
 
 /// Starts containerd and imports the images that the cluster needs.
 pub fn start_containerd(cluster: &Cluster, node: &Node) -> Result<()> {
-    let plugins = node.folder.join(mounts::PLUGINS.0);
+    let plugins = node.dir.join(mounts::PLUGINS.0);
     for plugin in std::fs::read_dir(INSTALLED_PLUGINS)? {
         let plugin = plugin?;
         std::os::unix::fs::symlink(plugin.path(), plugins.join(plugin.file_name()))?;
     }
-    std::fs::write(node.folder.join(mounts::PLUGIN_CONFIG.0).join("10-bridge.conflist"), cni_config(node))?;
-    let config = node.folder.join("containerd.toml");
+    std::fs::write(node.dir.join(mounts::PLUGIN_CONFIG.0).join("10-bridge.conflist"), cni_config(node))?;
+    let config = node.dir.join("containerd.toml");
     std::fs::write(&config, containerd_config(node))?;
     make_cgroup(&node.namespace())?;
     cluster.start_program(node, &format!("containerd-{}", node.name()), Path::new("containerd"), |containerd| {
@@ -59,9 +59,9 @@ pub fn tag(node: &Node, from: &str, to: &str) -> Result<()> {
 /// Starts kubelet and kube-proxy.
 pub fn start_kubelet(cluster: &Cluster, node: &Node) -> Result<()> {
     let layout = &cluster.layout;
-    let config = node.folder.join("kubelet.yaml");
+    let config = node.dir.join("kubelet.yaml");
     std::fs::write(&config, kubelet_config(layout, node))?;
-    let root = node.folder.join("kubelet");
+    let root = node.dir.join("kubelet");
     std::fs::create_dir_all(&root)?;
     let kubelet = program(&layout.cache, "kubelet");
     cluster.start_program(node, &format!("kubelet-{}", node.name()), &kubelet, |kubelet| {
@@ -74,7 +74,7 @@ pub fn start_kubelet(cluster: &Cluster, node: &Node) -> Result<()> {
             format!("--node-ip={}", node.address()),
         ]);
     })?;
-    let config = node.folder.join("proxy.yaml");
+    let config = node.dir.join("proxy.yaml");
     std::fs::write(&config, proxy_config(layout, node))?;
     let proxy = program(&layout.cache, "kube-proxy");
     cluster.start_program(node, &format!("kube-proxy-{}", node.name()), &proxy, |proxy| {
@@ -86,9 +86,9 @@ pub fn start_kubelet(cluster: &Cluster, node: &Node) -> Result<()> {
 fn make_cgroup(name: &str) -> Result<()> {
     let root = Path::new(CGROUPS);
     if root.join("cgroup.controllers").exists() {
-        let folder = root.join(name);
-        std::fs::create_dir_all(&folder)?;
-        for parent in [root, &folder] {
+        let dir = root.join(name);
+        std::fs::create_dir_all(&dir)?;
+        for parent in [root, &dir] {
             for controller in ["+cpu", "+cpuset", "+memory", "+pids", "+io"] {
                 // Not every kernel has every controller; the kubelet reports missing ones.
                 let _ = std::fs::write(parent.join("cgroup.subtree_control"), controller);
@@ -99,14 +99,14 @@ fn make_cgroup(name: &str) -> Result<()> {
     let hierarchies = std::fs::read_dir(root).with_context(|| format!("{CGROUPS} is not mounted"))?;
     for hierarchy in hierarchies {
         let hierarchy = hierarchy?.path();
-        let folder = hierarchy.join(name);
-        if !hierarchy.is_dir() || hierarchy.is_symlink() || std::fs::create_dir_all(&folder).is_err() {
+        let dir = hierarchy.join(name);
+        if !hierarchy.is_dir() || hierarchy.is_symlink() || std::fs::create_dir_all(&dir).is_err() {
             continue;
         }
         for file in ["cpuset.cpus", "cpuset.mems"] {
             // A new cpuset is empty and must be initialized before it accepts processes.
             if let Ok(value) = std::fs::read(hierarchy.join(file)) {
-                std::fs::write(folder.join(file), value)?;
+                std::fs::write(dir.join(file), value)?;
             }
         }
     }
@@ -120,20 +120,20 @@ pub fn remove_cgroup(name: &str) {
     if let Ok(hierarchies) = std::fs::read_dir(root) {
         candidates.extend(hierarchies.flatten().map(|entry| entry.path().join(name)));
     }
-    for folder in candidates {
-        remove_cgroup_tree(&folder);
+    for dir in candidates {
+        remove_cgroup_tree(&dir);
     }
 }
 
-fn remove_cgroup_tree(folder: &Path) {
-    let Ok(entries) = std::fs::read_dir(folder) else { return };
+fn remove_cgroup_tree(dir: &Path) {
+    let Ok(entries) = std::fs::read_dir(dir) else { return };
     for entry in entries.flatten() {
         if entry.path().is_dir() {
             remove_cgroup_tree(&entry.path());
         }
     }
     // Only empty cgroups can be removed. If a process is still exiting, the next `down` removes its cgroup.
-    let _ = std::fs::remove_dir(folder);
+    let _ = std::fs::remove_dir(dir);
 }
 
 fn cni_config(node: &Node) -> String {
@@ -145,7 +145,7 @@ fn cni_config(node: &Node) -> String {
                 "type": "bridge", "bridge": "cni0", "isGateway": true, "ipMasq": false, "hairpinMode": true,
                 "ipam": {
                     "type": "host-local",
-                    "dataDir": node.folder.join("ipam"),
+                    "dataDir": node.dir.join("ipam"),
                     "ranges": [[{"subnet": node.pod_range()}]],
                     "routes": [{"dst": "0.0.0.0/0"}],
                 },
@@ -157,14 +157,14 @@ fn cni_config(node: &Node) -> String {
 }
 
 fn containerd_config(node: &Node) -> String {
-    let folder = node.folder.display();
+    let dir = node.dir.display();
     let (plugins, plugin_config) = (mounts::PLUGINS.1, mounts::PLUGIN_CONFIG.1);
     format!(
         r#"version = 2
-root = "{folder}/containerd"
-state = "{folder}/containerd-state"
+root = "{dir}/containerd"
+state = "{dir}/containerd-state"
 [grpc]
-  address = "{folder}/containerd.sock"
+  address = "{dir}/containerd.sock"
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = "{PAUSE}"
   # Containers of machines without CAP_SYS_RESOURCE may not lower the score, and fail to start.
@@ -208,8 +208,8 @@ fn kubelet_config(layout: &Layout, node: &Node) -> String {
         "nodeStatusUpdateFrequency": "4s",
         // Running pods receive changed ConfigMaps at their next sync.
         "syncFrequency": "5s",
-        "volumePluginDir": node.folder.join("plugins"),
-        "podLogsDir": node.folder.join("podlogs"),
+        "volumePluginDir": node.dir.join("plugins"),
+        "podLogsDir": node.dir.join("podlogs"),
     })
     .to_string()
 }

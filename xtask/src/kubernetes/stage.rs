@@ -75,12 +75,12 @@ fn on_new_cluster(work: impl FnOnce(&Cluster) -> Result<()>) -> Result<()> {
 
 /// Locks the test cluster of this machine. The lock is released when the file is closed.
 fn lock(layout: &Layout) -> Result<File> {
-    let folder = File::open(&layout.cache)?;
-    if folder.try_lock().is_err() {
+    let dir = File::open(&layout.cache)?;
+    if dir.try_lock().is_err() {
         println!("    waiting for another run of the Kubernetes tests on this machine");
-        folder.lock().context("cannot lock the cache directory")?;
+        dir.lock().context("cannot lock the cache directory")?;
     }
-    Ok(folder)
+    Ok(dir)
 }
 
 /// Runs the named tests with an image of the programs, or all tests.
@@ -111,7 +111,7 @@ fn envoy_image(log: &Log) -> Result<PathBuf> {
     // The archive of another version is not used.
     let archive = images::archive(&tools::cache()?, &name);
     if !archive.exists() {
-        images::bake_programs(&[program], &format!("ENTRYPOINT [\"/bin/{name}\"]"), ENVOY_IMAGE, &archive)?;
+        images::image_from_programs(&[program], &format!("ENTRYPOINT [\"/bin/{name}\"]"), ENVOY_IMAGE, &archive)?;
     }
     Ok(archive)
 }
@@ -123,6 +123,6 @@ fn oracle_image() -> Result<PathBuf> {
         return Ok(archive);
     }
     let settings = "ENV PATH=/bin\nUSER 65532:65532\nENTRYPOINT [\"/bin/consul\"]";
-    images::bake_programs(&[tools::oracle()?], settings, ORACLE_IMAGE, &archive)?;
+    images::image_from_programs(&[tools::oracle()?], settings, ORACLE_IMAGE, &archive)?;
     Ok(archive)
 }

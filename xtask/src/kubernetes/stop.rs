@@ -117,13 +117,13 @@ fn end(pid: i32) {
     let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
 }
 
-fn unmount_below(folder: &Path) -> Result<()> {
+fn unmount_below(dir: &Path) -> Result<()> {
     let mounts = std::fs::read_to_string("/proc/self/mounts")?;
     let mut points: Vec<PathBuf> = mounts
         .lines()
         .filter_map(|line| line.split(' ').nth(1))
         .map(|point| PathBuf::from(point.replace("\\040", " ")))
-        .filter(|point| point.starts_with(folder))
+        .filter(|point| point.starts_with(dir))
         .collect();
     points.sort();
     for point in points.into_iter().rev() {

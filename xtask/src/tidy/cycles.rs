@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use syn::visit::{self, Visit};
 use syn::{Attribute, Item, UseTree};
 
-use super::Breach;
+use super::Violation;
 use crate::tools;
 
 /// Path of a module, relative to the root of its crate.
@@ -20,23 +20,23 @@ const CRATES: &[&str] = &["agent", "operator", "xtask"];
 /// Maximum number of re-exports that are followed for one import.
 const REEXPORTS_MAX: usize = 8;
 
-pub(super) fn check() -> Result<Vec<Breach>> {
+pub(super) fn check() -> Result<Vec<Violation>> {
     let root = tools::root();
-    let mut folders: Vec<_> = CRATES.iter().map(|name| root.join(name)).collect();
+    let mut dirs: Vec<_> = CRATES.iter().map(|name| root.join(name)).collect();
     for entry in std::fs::read_dir(root.join("crates"))? {
-        folders.push(entry?.path());
+        dirs.push(entry?.path());
     }
-    folders.sort();
-    let mut breaches = Vec::new();
-    for folder in folders {
+    dirs.sort();
+    let mut violations = Vec::new();
+    for dir in dirs {
         let mut modules = BTreeMap::new();
-        read(&folder.join("src"), &Vec::new(), &mut modules)?;
-        let shown = folder.strip_prefix(&root).unwrap_or(&folder).display().to_string();
-        breaches.extend(
-            cycles(&modules).into_iter().map(|cycle| format!("{shown}: {cycle}; move what both need below them")),
+        read(&dir.join("src"), &Vec::new(), &mut modules)?;
+        let rendered = dir.strip_prefix(&root).unwrap_or(&dir).display().to_string();
+        violations.extend(
+            cycles(&modules).into_iter().map(|cycle| format!("{rendered}: {cycle}; move what both need below them")),
         );
     }
-    Ok(breaches)
+    Ok(violations)
 }
 
 /// Imports of a module from its own crate.
@@ -82,7 +82,7 @@ impl Imports {
         }
     }
 
-    fn add_name(&mut self, mut path: Module, name: &str, shown: &str, is_public: bool) {
+    fn add_name(&mut self, mut path: Module, name: &str, rendered: &str, is_public: bool) {
         if name != "self" {
             path.push(name.to_owned());
         }
@@ -90,7 +90,7 @@ impl Imports {
         if is_public {
             // The path starts with a child module.
             let target = resolved.unwrap_or_else(|| self.module.iter().cloned().chain(path).collect());
-            self.reexports.insert(shown.to_owned(), target);
+            self.reexports.insert(rendered.to_owned(), target);
         } else {
             self.used.extend(resolved);
         }
@@ -127,8 +127,8 @@ impl<'ast> Visit<'ast> for Imports {
 }
 
 /// Reads the modules in a directory, except tests.
-fn read(folder: &Path, module: &Module, modules: &mut BTreeMap<Module, Imports>) -> Result<()> {
-    for entry in std::fs::read_dir(folder)? {
+fn read(dir: &Path, module: &Module, modules: &mut BTreeMap<Module, Imports>) -> Result<()> {
+    for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         if stem.contains("test") || stem == "simulation" {
@@ -183,7 +183,7 @@ fn cycles(modules: &BTreeMap<Module, Imports>) -> BTreeSet<String> {
             }
         }
         // Each cycle is found from all of its modules, but only reported for the first one by name.
-        for other in reached.iter().filter(|other| folder(modules, other) != folder(modules, start) && start < *other) {
+        for other in reached.iter().filter(|other| dir(modules, other) != dir(modules, start) && start < *other) {
             if edges.get(*other).is_some_and(|_| reaches(&edges, other, start)) {
                 found.insert(format!("{} and {} depend on each other", start.join("::"), other.join("::")));
             }
@@ -206,10 +206,10 @@ fn reaches(edges: &BTreeMap<&Module, BTreeSet<Module>>, from: &Module, to: &Modu
 }
 
 /// Returns the top-level directory of a module. A file `x.rs` belongs to the directory `x` if it exists.
-fn folder<'m>(modules: &BTreeMap<Module, Imports>, module: &'m Module) -> &'m str {
+fn dir<'m>(modules: &BTreeMap<Module, Imports>, module: &'m Module) -> &'m str {
     let first = module.first().map_or("", String::as_str);
-    let has_folder = modules.keys().any(|other| other.len() > 1 && other[0] == first);
-    if has_folder { first } else { "" }
+    let has_dir = modules.keys().any(|other| other.len() > 1 && other[0] == first);
+    if has_dir { first } else { "" }
 }
 
 #[cfg(test)]
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn only_cycles_between_folders_are_found() {
+    fn only_cycles_between_dirs_are_found() {
         let mut files = vec![
             ("", "pub use http::Reply;"),
             ("http", "pub use reply::Reply; use crate::store::Store;"),

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::Breach;
+use super::Violation;
 use crate::tools;
 
 /// Documents in which `code spans` that look like paths are checked.
@@ -25,36 +25,36 @@ const PHRASES: &[(&str, &str)] = &[
     ("whom", "name the person or program"),
 ];
 
-pub(super) fn check() -> Result<Vec<Breach>> {
+pub(super) fn check() -> Result<Vec<Violation>> {
     let root = tools::root();
-    let mut breaches = wording(&root)?;
+    let mut violations = wording(&root)?;
     for document in CHECKED {
         let Ok(text) = std::fs::read_to_string(root.join(document)) else {
-            breaches.push(format!("{document} is missing"));
+            violations.push(format!("{document} is missing"));
             continue;
         };
         for span in text.split('`').skip(1).step_by(2).filter(|span| looks_like_path(span)) {
             if !root.join(span.trim_end_matches('/')).exists() {
-                breaches.push(format!("{document} names `{span}`, which does not exist"));
+                violations.push(format!("{document} names `{span}`, which does not exist"));
             }
         }
     }
-    Ok(breaches)
+    Ok(violations)
 }
 
 /// Returns the phrases to avoid in the project's documents, except in the changelog.
-fn wording(root: &Path) -> Result<Vec<Breach>> {
+fn wording(root: &Path) -> Result<Vec<Violation>> {
     let documents = tools::run(Command::new("git").current_dir(root).args(["ls-files", "*.md"]))?;
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for document in documents.lines().filter(|document| *document != "CHANGELOG.md") {
         let Ok(text) = std::fs::read_to_string(root.join(document)) else { continue };
         for (number, line) in (1..).zip(text.lines()) {
             let found =
                 phrases_in(line).map(|(phrase, better)| format!("{document}:{number}: \"{phrase}\"; write: {better}"));
-            breaches.extend(found);
+            violations.extend(found);
         }
     }
-    Ok(breaches)
+    Ok(violations)
 }
 
 /// Returns the phrases to avoid that a line contains as whole words.
@@ -68,9 +68,9 @@ fn phrases_in(line: &str) -> impl Iterator<Item = &'static (&'static str, &'stat
 /// Reports whether a code span is a path of the project: it contains a slash but no space, and starts with an existing
 /// top-level directory.
 fn looks_like_path(span: &str) -> bool {
-    const FOLDERS: &[&str] =
+    const DIRS: &[&str] =
         &["agent/", "operator/", "crates/", "charts/", "crds/", "tests/", "bench/", "fuzz/", "docs/", "xtask/"];
-    !span.contains([' ', '<', '*', '{', '\n']) && FOLDERS.iter().any(|folder| span.starts_with(folder))
+    !span.contains([' ', '<', '*', '{', '\n']) && DIRS.iter().any(|dir| span.starts_with(dir))
 }
 
 #[cfg(test)]

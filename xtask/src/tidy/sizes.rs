@@ -4,18 +4,18 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::Breach;
+use super::Violation;
 use crate::tools;
 
 /// Maximum number of lines in a crate, including unit tests.
 const LINES_MAX: usize = 12_000;
 
 /// Prints the sizes in descending order and returns the violations.
-pub(super) fn check() -> Result<Vec<Breach>> {
+pub(super) fn check() -> Result<Vec<Violation>> {
     let root = tools::root();
     let mut sizes = Vec::new();
-    for folder in ["agent", "operator", "fuzz", "xtask"] {
-        sizes.push((lines(&root.join(folder).join("src"))?, folder.to_owned()));
+    for dir in ["agent", "operator", "fuzz", "xtask"] {
+        sizes.push((lines(&root.join(dir).join("src"))?, dir.to_owned()));
     }
     for entry in std::fs::read_dir(root.join("crates"))? {
         let entry = entry?;
@@ -31,9 +31,9 @@ pub(super) fn check() -> Result<Vec<Breach>> {
     Ok(too_large.map(|(lines, name)| format!("{name}: {lines} lines, the limit is {LINES_MAX}; split it")).collect())
 }
 
-fn lines(folder: &Path) -> Result<usize> {
+fn lines(dir: &Path) -> Result<usize> {
     let mut count = 0;
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
             count += lines(&path)?;

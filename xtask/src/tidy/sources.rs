@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::Breach;
+use super::Violation;
 use crate::tools;
 
 /// Maximum number of lines in a source file.
@@ -24,7 +24,7 @@ const BANNED: &[(&str, &str, &str)] = &[
     ("bincode", "::", "dead crate; commands are MessagePack maps"),
 ];
 
-pub(super) fn check() -> Result<Vec<Breach>> {
+pub(super) fn check() -> Result<Vec<Violation>> {
     let root = tools::root();
     let listed = tools::run(std::process::Command::new("git").current_dir(&root).args([
         "ls-files",
@@ -34,35 +34,35 @@ pub(super) fn check() -> Result<Vec<Breach>> {
         "*.rs",
     ]))?;
     let files: Vec<PathBuf> = listed.lines().map(PathBuf::from).filter(|file| root.join(file).is_file()).collect();
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for file in &files {
         let text = std::fs::read_to_string(root.join(file))?;
-        breaches.extend(check_text(file, &text));
-        breaches.extend(check_declared(&root, file));
+        violations.extend(check_text(file, &text));
+        violations.extend(check_declared(&root, file));
     }
-    Ok(breaches)
+    Ok(violations)
 }
 
-fn check_text(file: &Path, text: &str) -> Vec<Breach> {
-    let shown = file.display();
-    let mut breaches = Vec::new();
+fn check_text(file: &Path, text: &str) -> Vec<Violation> {
+    let rendered = file.display();
+    let mut violations = Vec::new();
     let lines = text.lines().count();
     if lines > LINES_MAX {
-        breaches.push(format!("{shown}: {lines} lines, the limit is {LINES_MAX}; split it by noun"));
+        violations.push(format!("{rendered}: {lines} lines, the limit is {LINES_MAX}; split it by noun"));
     }
     if !text.starts_with("//!") && !text.starts_with("#!") {
-        breaches.push(format!("{shown}: starts without a `//!` that says what it is"));
+        violations.push(format!("{rendered}: starts without a `//!` that says what it is"));
     }
     for (head, tail, reason) in BANNED {
         if text.contains(&format!("{head}{tail}")) {
-            breaches.push(format!("{shown}: `{head}{tail}`: {reason}"));
+            violations.push(format!("{rendered}: `{head}{tail}`: {reason}"));
         }
     }
-    breaches
+    violations
 }
 
 /// Checks that the parent module declares a file below `src`.
-fn check_declared(root: &Path, file: &Path) -> Option<Breach> {
+fn check_declared(root: &Path, file: &Path) -> Option<Violation> {
     let parts: Vec<&str> = file.iter().filter_map(|part| part.to_str()).collect();
     let src = parts.iter().position(|part| *part == "src")?;
     let stem = file.file_stem()?.to_str()?;
@@ -70,12 +70,11 @@ fn check_declared(root: &Path, file: &Path) -> Option<Breach> {
     if inside.len() == 1 && ["lib", "main", "build"].contains(&stem) || inside.first() == Some(&"bin") {
         return None;
     }
-    let folder = file.parent()?;
-    let (module, folder) =
-        if stem == "mod" { (folder.file_name()?.to_str()?, folder.parent()?) } else { (stem, folder) };
-    let mut parents = vec![folder.join("mod.rs"), folder.with_extension("rs")];
-    if folder.ends_with("src") {
-        parents.extend([folder.join("lib.rs"), folder.join("main.rs")]);
+    let dir = file.parent()?;
+    let (module, dir) = if stem == "mod" { (dir.file_name()?.to_str()?, dir.parent()?) } else { (stem, dir) };
+    let mut parents = vec![dir.join("mod.rs"), dir.with_extension("rs")];
+    if dir.ends_with("src") {
+        parents.extend([dir.join("lib.rs"), dir.join("main.rs")]);
     }
     let declared = parents.iter().any(|parent| {
         std::fs::read_to_string(root.join(parent)).is_ok_and(|text| text.contains(&format!("mod {module};")))

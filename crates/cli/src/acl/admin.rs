@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use super::{FORMAT, META, failed, show, shown};
+use super::{FORMAT, META, failed, render, show};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::{data, too_many};
 
 /// The row of `bootstrap`.
@@ -40,12 +40,12 @@ pub const TRANSLATE: Command = Command {
     flags: &[
         Flag::new(
             "token-accessor",
-            Takes::Text("string"),
+            ValueKind::Text("string"),
             "Accessor ID of a legacy token. Not supported: there are no legacy tokens.",
         ),
         Flag::new(
             "token-secret",
-            Takes::Text("string"),
+            ValueKind::Text("string"),
             "Secret ID of a legacy token. Not supported: there are no legacy tokens.",
         ),
     ],
@@ -72,17 +72,17 @@ fn bootstrap(parsed: &Parsed) -> Outcome {
             let bytes = data(secret).map_err(Failure::new)?;
             json!({"BootstrapSecret": String::from_utf8_lossy(&bytes).trim()})
         }
-        more => return Err(Failure::misuse(too_many("1", more.len()))),
+        more => return Err(Failure::usage_error(too_many("1", more.len()))),
     };
     with_agent(parsed, async |client| {
-        let made = client.acl_put(&["bootstrap"], &body, &query_options(parsed).datacenter).await;
-        Ok(shown(parsed, &made.map_err(failed("Failed ACL bootstrapping"))?, show::token))
+        let created = client.acl_put(&["bootstrap"], &body, &query_options(parsed).datacenter).await;
+        Ok(render(parsed, &created.map_err(failed("Failed ACL bootstrapping"))?, show::token))
     })
 }
 
 fn set_agent_token(parsed: &Parsed) -> Outcome {
     let [kind, token] = parsed.args.as_slice() else {
-        return Err(Failure::misuse(format!(
+        return Err(Failure::usage_error(format!(
             "Error parsing arguments: expected 2 arguments, got {}",
             parsed.args.len()
         )));
@@ -106,7 +106,9 @@ fn translate(parsed: &Parsed) -> Outcome {
             "There are no legacy tokens, so there are no rules to take from one; give the rules.",
         ));
     }
-    let [rules] = parsed.args.as_slice() else { return Err(Failure::misuse("Missing required argument: the rules")) };
+    let [rules] = parsed.args.as_slice() else {
+        return Err(Failure::usage_error("Missing required argument: the rules"));
+    };
     let rules = data(rules).map_err(Failure::new)?;
     with_agent(parsed, async |client| {
         let new = client.acl_translate(&String::from_utf8_lossy(&rules)).await;
@@ -119,14 +121,17 @@ fn explain(parsed: &Parsed) -> Outcome {
         [resource, access] => (resource, access, ""),
         [resource, access, name] => (resource, access, name.as_str()),
         other => {
-            return Err(Failure::misuse(format!("expected RESOURCE ACCESS [NAME], got {} arguments", other.len())));
+            return Err(Failure::usage_error(format!(
+                "expected RESOURCE ACCESS [NAME], got {} arguments",
+                other.len()
+            )));
         }
     };
     with_agent(parsed, async |client| {
         let pairs = [("resource", resource.as_str()), ("access", access.as_str()), ("name", name)];
         let found = client.acl_read(&["explain"], &pairs, &query_options(parsed)).await;
         let found = found.map_err(failed("Error explaining"))?;
-        Ok(shown(parsed, &found, |it, _| {
+        Ok(render(parsed, &found, |it, _| {
             let mut out = if it["Allowed"] == true { "Allowed" } else { "Denied" }.to_owned();
             match (it["Rule"].as_str(), it["Policy"].as_str()) {
                 (Some(rule), Some(policy)) => out.push_str(&format!(" by {policy:?}: {rule}\n")),

@@ -3,23 +3,24 @@
 use model::Json;
 use serde_json::json;
 
-use super::{DESCRIPTION, FORMAT, META, NAME, NO_MERGE, failed, found, group, required, rows, set, show, shown};
+use super::{DESCRIPTION, FORMAT, META, NAME, NO_MERGE, failed, found, group, render, required, rows, set, show};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::data;
 
-const TYPE: Flag = Flag::new("type", Takes::Text("string"), "jwt, kubernetes or oidc.");
-const DISPLAY_NAME: Flag = Flag::new("display-name", Takes::Text("string"), "Display name.");
-const MAX_TTL: Flag = Flag::new("max-token-ttl", Takes::Text("duration"), "Maximum lifetime of the tokens.");
-const LOCALITY: Flag = Flag::new("token-locality", Takes::Text("string"), "Kind of tokens to create: local or global.");
-const CONFIG: Flag = Flag::new("config", Takes::Text("string"), "Settings as JSON, @FILE, or - for stdin.");
-const HOST: Flag = Flag::new("kubernetes-host", Takes::Text("string"), "URL of the Kubernetes API server.");
+const TYPE: Flag = Flag::new("type", ValueKind::Text("string"), "jwt, kubernetes or oidc.");
+const DISPLAY_NAME: Flag = Flag::new("display-name", ValueKind::Text("string"), "Display name.");
+const MAX_TTL: Flag = Flag::new("max-token-ttl", ValueKind::Text("duration"), "Maximum lifetime of the tokens.");
+const LOCALITY: Flag =
+    Flag::new("token-locality", ValueKind::Text("string"), "Kind of tokens to create: local or global.");
+const CONFIG: Flag = Flag::new("config", ValueKind::Text("string"), "Settings as JSON, @FILE, or - for stdin.");
+const HOST: Flag = Flag::new("kubernetes-host", ValueKind::Text("string"), "URL of the Kubernetes API server.");
 const CA: Flag =
-    Flag::new("kubernetes-ca-cert", Takes::Text("string"), "CA certificate of that server as PEM text, or @FILE.");
+    Flag::new("kubernetes-ca-cert", ValueKind::Text("string"), "CA certificate of that server as PEM text, or @FILE.");
 const JWT: Flag = Flag::new(
     "kubernetes-service-account-jwt",
-    Takes::Text("string"),
+    ValueKind::Text("string"),
     "Token of a service account that can create token reviews, or @FILE.",
 );
 
@@ -77,8 +78,8 @@ fn create(parsed: &Parsed) -> Outcome {
     let mut body = json!({"Name": name, "Type": kind});
     fill(&mut body, parsed)?;
     with_agent(parsed, async |client| {
-        let made = client.acl_put(&["auth-method"], &body, &query_options(parsed).datacenter).await;
-        Ok(shown(parsed, &made.map_err(failed("Failed to create new auth method"))?, show::auth_method))
+        let created = client.acl_put(&["auth-method"], &body, &query_options(parsed).datacenter).await;
+        Ok(render(parsed, &created.map_err(failed("Failed to create new auth method"))?, show::auth_method))
     })
 }
 
@@ -91,7 +92,7 @@ fn read(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let read = client.acl_read(&["auth-method", name], &[], &query_options(parsed)).await;
         let method = found(read, missing(name), &format!("Error reading auth method {name:?}"))?;
-        Ok(shown(parsed, &method, show::auth_method))
+        Ok(render(parsed, &method, show::auth_method))
     })
 }
 
@@ -104,9 +105,9 @@ fn update(parsed: &Parsed) -> Outcome {
         let old = found(read, missing(name), "Error when retrieving current auth method")?;
         let mut body = if parsed.is_set("no-merge") { json!({"Name": name, "Type": old["Type"]}) } else { old };
         fill(&mut body, parsed)?;
-        let made = client.acl_put(&["auth-method", name], &body, &query_options(parsed).datacenter).await;
-        let made = made.map_err(failed(&format!("Error updating auth method {name:?}")))?;
-        Ok(shown(parsed, &made, show::auth_method))
+        let created = client.acl_put(&["auth-method", name], &body, &query_options(parsed).datacenter).await;
+        let created = created.map_err(failed(&format!("Error updating auth method {name:?}")))?;
+        Ok(render(parsed, &created, show::auth_method))
     })
 }
 
@@ -123,7 +124,7 @@ fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let all = client.acl_read(&["auth-methods"], &[], &query_options(parsed)).await;
         let all = all.map_err(failed("Failed to retrieve the auth method list"))?;
-        Ok(shown(parsed, &all, |all, meta| {
+        Ok(render(parsed, &all, |all, meta| {
             rows(all).map(|one| show::listed_auth_method(one, meta)).collect::<String>() + "\n"
         }))
     })

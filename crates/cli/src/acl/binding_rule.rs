@@ -4,28 +4,30 @@ use client::Client;
 use model::Json;
 use serde_json::json;
 
-use super::{DESCRIPTION, FORMAT, ID, META, NO_MERGE, failed, found, full_id, group, required, rows, set, show, shown};
+use super::{
+    DESCRIPTION, FORMAT, ID, META, NO_MERGE, failed, found, full_id, group, render, required, rows, set, show,
+};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 
-const METHOD: Flag = Flag::new("method", Takes::Text("string"), "Name of the auth method.");
+const METHOD: Flag = Flag::new("method", ValueKind::Text("string"), "Name of the auth method.");
 const BIND_TYPE: Flag = Flag::new(
     "bind-type",
-    Takes::Text("string"),
+    ValueKind::Text("string"),
     "What the rule assigns: service (default), node, role, policy or templated-policy.",
 );
 const BIND_NAME: Flag = Flag::new(
     "bind-name",
-    Takes::Text("string"),
+    ValueKind::Text("string"),
     "Name of the assigned object; ${...} inserts an attribute of the identity.",
 );
 const BIND_VARS: Flag = Flag::new(
     "bind-vars",
-    Takes::Text("value"),
+    ValueKind::Text("value"),
     "Variable of a templated policy, such as name=${...}. May be repeated.",
 );
-const SELECTOR: Flag = Flag::new("selector", Takes::Text("string"), "Expression that selects identities.");
+const SELECTOR: Flag = Flag::new("selector", ValueKind::Text("string"), "Expression that selects identities.");
 
 /// The row of the group.
 pub const COMMAND: Command =
@@ -43,7 +45,7 @@ commands! { "acl binding-rule";
 
 async fn id_of(client: &Client, parsed: &Parsed, id: &str) -> Result<String, Failure> {
     let found = full_id(client, parsed, ("binding-rules", "rule", "ID"), id).await;
-    found.map_err(|why| Failure::new(format!("Error determining binding rule ID: {why}")))
+    found.map_err(|reason| Failure::new(format!("Error determining binding rule ID: {reason}")))
 }
 
 fn fill(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
@@ -68,8 +70,8 @@ fn create(parsed: &Parsed) -> Outcome {
     let mut body = json!({"AuthMethod": method, "BindType": "service"});
     fill(&mut body, parsed)?;
     with_agent(parsed, async |client| {
-        let made = client.acl_put(&["binding-rule"], &body, &query_options(parsed).datacenter).await;
-        Ok(shown(parsed, &made.map_err(failed("Failed to create new binding rule"))?, show::binding_rule))
+        let created = client.acl_put(&["binding-rule"], &body, &query_options(parsed).datacenter).await;
+        Ok(render(parsed, &created.map_err(failed("Failed to create new binding rule"))?, show::binding_rule))
     })
 }
 
@@ -83,7 +85,7 @@ fn read(parsed: &Parsed) -> Outcome {
         let id = id_of(&client, parsed, id).await?;
         let read = client.acl_read(&["binding-rule", &id], &[], &query_options(parsed)).await;
         let rule = found(read, missing(&id), &format!("Error reading binding rule {id:?}"))?;
-        Ok(shown(parsed, &rule, show::binding_rule))
+        Ok(render(parsed, &rule, show::binding_rule))
     })
 }
 
@@ -101,9 +103,9 @@ fn update(parsed: &Parsed) -> Outcome {
             body = json!({"ID": id, "AuthMethod": body["AuthMethod"], "BindType": "service"});
         }
         fill(&mut body, parsed)?;
-        let made = client.acl_put(&["binding-rule", &id], &body, &query_options(parsed).datacenter).await;
-        let made = made.map_err(failed(&format!("Error updating binding rule {id:?}")))?;
-        Ok(shown(parsed, &made, show::binding_rule))
+        let created = client.acl_put(&["binding-rule", &id], &body, &query_options(parsed).datacenter).await;
+        let created = created.map_err(failed(&format!("Error updating binding rule {id:?}")))?;
+        Ok(render(parsed, &created, show::binding_rule))
     })
 }
 
@@ -122,7 +124,7 @@ fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let all = client.acl_read(&["binding-rules"], &[("authmethod", method)], &query_options(parsed)).await;
         let all = all.map_err(failed("Failed to retrieve the binding rule list"))?;
-        Ok(shown(parsed, &all, |all, meta| {
+        Ok(render(parsed, &all, |all, meta| {
             rows(all).map(|one| show::listed_binding_rule(one, meta)).collect::<String>() + "\n"
         }))
     })

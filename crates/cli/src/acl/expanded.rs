@@ -44,8 +44,8 @@ pub async fn rules(client: &Client, parsed: &Parsed, token: &Json) -> Result<Rul
         let path = ["templated-policy", "preview", template];
         let policy = client.acl_post(&path, &variables, &query_options(parsed).datacenter).await;
         let policy = policy.map_err(failed(&format!("Error reading the rules of {template}")))?;
-        let shown = (text(&policy, "Description").to_owned(), text(&policy, "Rules").to_owned());
-        rules.insert(of_one, shown);
+        let rendered = (text(&policy, "Description").to_owned(), text(&policy, "Rules").to_owned());
+        rules.insert(of_one, rendered);
     }
     Ok(rules)
 }
@@ -69,7 +69,7 @@ impl Page {
     }
 
     /// Everything that a token or role has but roles, each kind with its heading.
-    fn rights(&mut self, depth: usize, holder: &Json, token: &Json, rules: &Rules) {
+    fn write_links(&mut self, depth: usize, holder: &Json, token: &Json, rules: &Rules) {
         let mut all = rows(&holder["Policies"]).peekable();
         if all.peek().is_some() {
             self.line(depth, "Policies:");
@@ -127,7 +127,7 @@ fn datacenters(of_one: &Json) -> String {
 /// An expanded token: what it has, then what the agent decides where that says nothing.
 pub fn token(token: &Json, with_meta: bool, rules: &Rules) -> String {
     let mut page = Page(token_head(token, with_meta));
-    page.rights(0, token, token, rules);
+    page.write_links(0, token, token, rules);
     let mut roles = rows(&token["ExpandedRoles"]).peekable();
     if roles.peek().is_some() {
         page.line(0, "Roles:");
@@ -136,7 +136,7 @@ pub fn token(token: &Json, with_meta: bool, rules: &Rules) -> String {
         page.line(1, &format!("Role Name: {}", text(role, "Name")));
         page.line(2, &format!("ID: {}", text(role, "ID")));
         page.line(2, &format!("Description: {}", text(role, "Description")));
-        page.rights(2, role, token, rules);
+        page.write_links(2, role, token, rules);
     }
     page.line(0, "=== End of Authorizer Layer 0: Token ===");
     page.line(0, "=== Start of Authorizer Layer 2: Agent Configuration Defaults (Inherited) ===");
@@ -176,7 +176,7 @@ mod tests {
                 ("of a service".to_owned(), "service \"web\" { policy = \"write\" }\n".to_owned()),
             ),
         ]);
-        let shown = token(&value, false, &rules);
+        let rendered = token(&value, false, &rules);
         for part in [
             "Policies:\n\tPolicy Name: read\n\t\tID: 1\n\t\tDescription: \n\t\tRules:\n",
             "\t\t\tkey \"a\" {\n\t\t\t  policy = \"read\"\n\t\t\t}\n\n",
@@ -185,7 +185,7 @@ mod tests {
             "\t\t\tbuiltin/service\n\t\t\t\tName: web\n\t\t\t\tDatacenters: dc1, dc2\n",
             "Resolved By Agent: \"s1\"\n\nDefault Policy: deny\n",
         ] {
-            assert!(shown.contains(part), "{part}\nis not in\n{shown}");
+            assert!(rendered.contains(part), "{part}\nis not in\n{rendered}");
         }
         assert_eq!(templated(&value), [of_one(NODE, "n1")]);
     }

@@ -34,7 +34,7 @@ use serde_json::json;
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::query_options;
-use super::flags::{Flag, Parsed, Takes};
+use super::flags::{Flag, Parsed, ValueKind};
 use super::output::pretty_json;
 
 /// The row of the group.
@@ -52,29 +52,30 @@ const fn group(name: &'static str, synopsis: &'static str, about: &'static str) 
     }
 }
 
-const FORMAT: Flag = Flag::new("format", Takes::Text("string"), "Output format: pretty (default) or json.");
-const META: Flag = Flag::new("meta", Takes::Bool, "Also show hashes and Raft indexes.");
-const NAME: Flag = Flag::new("name", Takes::Text("string"), "Name of the object.");
-const ID: Flag = Flag::new("id", Takes::Text("string"), "UUID, or a unique prefix of it.");
-const DESCRIPTION: Flag = Flag::new("description", Takes::Text("string"), "Description.");
+const FORMAT: Flag = Flag::new("format", ValueKind::Text("string"), "Output format: pretty (default) or json.");
+const META: Flag = Flag::new("meta", ValueKind::Bool, "Also show hashes and Raft indexes.");
+const NAME: Flag = Flag::new("name", ValueKind::Text("string"), "Name of the object.");
+const ID: Flag = Flag::new("id", ValueKind::Text("string"), "UUID, or a unique prefix of it.");
+const DESCRIPTION: Flag = Flag::new("description", ValueKind::Text("string"), "Description.");
 const NO_MERGE: Flag =
-    Flag::new("no-merge", Takes::Bool, "Replace the whole object instead of merging the given fields.");
-const POLICY_ID: Flag = Flag::new("policy-id", Takes::Text("value"), "UUID of a policy. May be repeated.");
-const POLICY_NAME: Flag = Flag::new("policy-name", Takes::Text("value"), "Name of a policy. May be repeated.");
+    Flag::new("no-merge", ValueKind::Bool, "Replace the whole object instead of merging the given fields.");
+const POLICY_ID: Flag = Flag::new("policy-id", ValueKind::Text("value"), "UUID of a policy. May be repeated.");
+const POLICY_NAME: Flag = Flag::new("policy-name", ValueKind::Text("value"), "Name of a policy. May be repeated.");
 const SERVICE_IDENTITY: Flag =
-    Flag::new("service-identity", Takes::Text("value"), "SERVICE or SERVICE:DC1,DC2,... May be repeated.");
-const NODE_IDENTITY: Flag = Flag::new("node-identity", Takes::Text("value"), "NODE:DC. May be repeated.");
+    Flag::new("service-identity", ValueKind::Text("value"), "SERVICE or SERVICE:DC1,DC2,... May be repeated.");
+const NODE_IDENTITY: Flag = Flag::new("node-identity", ValueKind::Text("value"), "NODE:DC. May be repeated.");
 
 const DRY_RUN: Flag =
-    Flag::new("dry-run", Takes::Bool, "Change nothing; list the tokens whose permissions would change.");
+    Flag::new("dry-run", ValueKind::Bool, "Change nothing; list the tokens whose permissions would change.");
 const TEMPLATED_POLICY: Flag =
-    Flag::new("templated-policy", Takes::Text("string"), "Name of a templated policy, such as builtin/service.");
+    Flag::new("templated-policy", ValueKind::Text("string"), "Name of a templated policy, such as builtin/service.");
 const TEMPLATED_POLICY_FILE: Flag = Flag::new(
     "templated-policy-file",
-    Takes::Text("string"),
+    ValueKind::Text("string"),
     "File with templated policies, such as TemplatedPolicy \"builtin/service\" { Name = \"web\" }.",
 );
-const VARIABLE: Flag = Flag::new("var", Takes::Text("value"), "Variable of the templated policy, such as name:web.");
+const VARIABLE: Flag =
+    Flag::new("var", ValueKind::Text("value"), "Variable of the templated policy, such as name:web.");
 
 /// Makes or replaces an object and shows it; with `-dry-run` only what that would do.
 async fn put(
@@ -87,10 +88,10 @@ async fn put(
     let datacenter = query_options(parsed).datacenter;
     if parsed.is_set("dry-run") {
         let effect = client.acl_dry_run(below, Some(body), &datacenter).await.map_err(failed(wrong))?;
-        return Ok(shown(parsed, &effect, |effect, _| show::effect(effect)));
+        return Ok(render(parsed, &effect, |effect, _| show::effect(effect)));
     }
-    let made = client.acl_put(below, body, &datacenter).await.map_err(failed(wrong))?;
-    Ok(shown(parsed, &made, pretty))
+    let created = client.acl_put(below, body, &datacenter).await.map_err(failed(wrong))?;
+    Ok(render(parsed, &created, pretty))
 }
 
 /// Deletes an object; with `-dry-run` says only what that would do.
@@ -98,7 +99,7 @@ async fn delete((client, parsed): (&Client, &Parsed), below: &[&str], wrong: &st
     let datacenter = query_options(parsed).datacenter;
     if parsed.is_set("dry-run") {
         let effect = client.acl_dry_run(below, None, &datacenter).await.map_err(failed(wrong))?;
-        return Ok(shown(parsed, &effect, |effect, _| show::effect(effect)));
+        return Ok(render(parsed, &effect, |effect, _| show::effect(effect)));
     }
     client.acl_delete(below, &datacenter).await.map_err(failed(wrong))?;
     Ok(Report::line(done))
@@ -138,7 +139,7 @@ fn templated_policies_of(parsed: &Parsed, name_flag: &str, file_flag: &str) -> R
             let text = std::fs::read_to_string(path);
             let text = text.map_err(|error| format!("open {path}: {}", client::os_error_text(&error)));
             let policies = text.and_then(|text| templated_policies_in(&text));
-            policies.map_err(|why| Failure::new(format!("Error reading templated policies: {why}")))
+            policies.map_err(|reason| Failure::new(format!("Error reading templated policies: {reason}")))
         }
         (None, None) => Ok(Vec::new()),
     }
@@ -185,7 +186,7 @@ async fn full_id(
 
 /// The id that `-id` or `-name` mean.
 async fn id_of(client: &Client, parsed: &Parsed, (list, one, what): (&str, &str, &str)) -> Result<String, Failure> {
-    let wrong = |why: String| Failure::new(format!("Error determining {one} ID: {why}"));
+    let wrong = |reason: String| Failure::new(format!("Error determining {one} ID: {reason}"));
     match (parsed.text("id"), parsed.text("name")) {
         (Some(id), _) => full_id(client, parsed, (list, what, "ID"), id).await.map_err(wrong),
         (None, Some(name)) => {
@@ -239,7 +240,7 @@ fn joined(old: &Json, key: &str, more: Vec<Json>) -> Json {
 }
 
 /// An object as `-format` wants it.
-fn shown(parsed: &Parsed, value: &Json, pretty: impl FnOnce(&Json, bool) -> String) -> Report {
+fn render(parsed: &Parsed, value: &Json, pretty: impl FnOnce(&Json, bool) -> String) -> Report {
     match parsed.text("format") {
         Some("json") => Report::line(pretty_json(value, b"    ")),
         _ => Report { out: pretty(value, parsed.is_set("meta")).into_bytes(), ..Report::default() },
@@ -258,7 +259,7 @@ fn failed(what: &str) -> impl Fn(Error) -> Failure + use<> {
 
 /// A flag that must be given.
 fn required<'a>(parsed: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
-    parsed.text(name).ok_or_else(|| Failure::misuse(format!("Missing required '-{name}' flag")))
+    parsed.text(name).ok_or_else(|| Failure::usage_error(format!("Missing required '-{name}' flag")))
 }
 
 /// An object, or the words for that there is none.
@@ -286,7 +287,7 @@ mod tests {
         let wanted = [policy("builtin/service", json!({"Name": "web"})), policy("builtin/dns", json!({}))];
         assert_eq!(templated_policies_in(text).as_deref(), Ok(&wanted[..]));
         for (text, part) in [("", "no TemplatedPolicy"), ("policy = 1", "it must be TemplatedPolicy"), ("{", "")] {
-            assert!(templated_policies_in(text).is_err_and(|why| why.contains(part)), "{text}");
+            assert!(templated_policies_in(text).is_err_and(|reason| reason.contains(part)), "{text}");
         }
     }
 }

@@ -3,23 +3,26 @@
 use serde_json::json;
 
 use super::{
-    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, failed, group, id_of, put, rows, set, show, shown,
+    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, failed, group, id_of, put, render, rows, set, show,
 };
 use crate::command::{Command, Failure, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::data;
 
 const KIND: (&str, &str, &str) = ("policies", "policy", "policy");
-const RULES: Flag = Flag::new("rules", Takes::Text("string"), "Rules as text, @FILE, or - for stdin.");
+const RULES: Flag = Flag::new("rules", ValueKind::Text("string"), "Rules as text, @FILE, or - for stdin.");
 const FROM_TOKEN: Flag = Flag::new(
     "from-token",
-    Takes::Text("string"),
+    ValueKind::Text("string"),
     "Legacy token to copy rules from. Not supported: there are no legacy tokens.",
 );
-const TOKEN_SECRET: Flag = Flag::new("token-secret", Takes::Bool, "The value of -from-token is a secret ID.");
-const DATACENTER: Flag =
-    Flag::new("valid-datacenter", Takes::Text("value"), "Datacenter in which the policy is valid. May be repeated.");
+const TOKEN_SECRET: Flag = Flag::new("token-secret", ValueKind::Bool, "The value of -from-token is a secret ID.");
+const DATACENTER: Flag = Flag::new(
+    "valid-datacenter",
+    ValueKind::Text("value"),
+    "Datacenter in which the policy is valid. May be repeated.",
+);
 
 /// The row of the group.
 pub const COMMAND: Command = group("acl policy", "Manage Consul's ACL policies", "Shows and changes policies.");
@@ -36,12 +39,12 @@ commands! { "acl policy";
 
 fn rules(parsed: &Parsed) -> Result<Option<String>, Failure> {
     let Some(argument) = parsed.value("rules") else { return Ok(None) };
-    let bytes = data(argument).map_err(|why| Failure::new(format!("Error loading rules: {why}")))?;
+    let bytes = data(argument).map_err(|reason| Failure::new(format!("Error loading rules: {reason}")))?;
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 fn create(parsed: &Parsed) -> Outcome {
-    let Some(name) = parsed.text("name") else { return Err(Failure::misuse("Missing require '-name' flag")) };
+    let Some(name) = parsed.text("name") else { return Err(Failure::usage_error("Missing require '-name' flag")) };
     if parsed.text("from-token").is_some() {
         return Err(Failure::new("There are no legacy tokens, so there are no rules to take from one; give -rules."));
     }
@@ -58,7 +61,7 @@ fn read(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, KIND).await?;
         let found = client.acl_read(&["policy", &id], &[], &query_options(parsed)).await;
-        Ok(shown(parsed, &found.map_err(failed(&format!("Error reading policy {id:?}")))?, show::policy))
+        Ok(render(parsed, &found.map_err(failed(&format!("Error reading policy {id:?}")))?, show::policy))
     })
 }
 
@@ -100,7 +103,7 @@ fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found = client.acl_read(&["policies"], &[], &query_options(parsed)).await;
         let found = found.map_err(failed("Failed to retrieve the policy list"))?;
-        Ok(shown(parsed, &found, |all, meta| {
+        Ok(render(parsed, &found, |all, meta| {
             rows(all).map(|one| show::listed_policy(one, meta)).collect::<String>() + "\n"
         }))
     })

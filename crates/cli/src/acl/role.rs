@@ -5,8 +5,8 @@ use serde_json::json;
 
 use super::{
     DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, NODE_IDENTITY, POLICY_ID, POLICY_NAME, SERVICE_IDENTITY,
-    TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, failed, group, id_of, joined, links, node_identities, put, rows,
-    service_identities, set, show, shown, templated_policies,
+    TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, failed, group, id_of, joined, links, node_identities, put,
+    render, rows, service_identities, set, show, templated_policies,
 };
 use crate::command::{Command, Failure, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
@@ -29,7 +29,7 @@ commands! { "acl role";
     LIST "list" "Lists ACL roles" &[FORMAT, META], list;
 }
 
-fn add_rights(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
+fn add_links(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
     body["Policies"] = joined(body, "Policies", links(parsed, "policy-id", "policy-name"));
     body["ServiceIdentities"] = joined(body, "ServiceIdentities", service_identities(parsed));
     body["NodeIdentities"] = joined(body, "NodeIdentities", node_identities(parsed)?);
@@ -38,12 +38,12 @@ fn add_rights(body: &mut Json, parsed: &Parsed) -> Result<(), Failure> {
 }
 
 fn create(parsed: &Parsed) -> Outcome {
-    let Some(name) = parsed.text("name") else { return Err(Failure::misuse("Missing require '-name' flag")) };
+    let Some(name) = parsed.text("name") else { return Err(Failure::usage_error("Missing require '-name' flag")) };
     let mut body = json!({"Name": name});
     set(&mut body, "Description", parsed.value("description"));
-    add_rights(&mut body, parsed)?;
-    let rights = ["Policies", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies"];
-    if rights.iter().all(|key| body[*key] == json!([])) {
+    add_links(&mut body, parsed)?;
+    let acl_resolver = ["Policies", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies"];
+    if acl_resolver.iter().all(|key| body[*key] == json!([])) {
         return Err(Failure::new(
             "Cannot create a role without specifying -policy-name, -policy-id, -service-identity, -node-identity or \
              -templated-policy at least once",
@@ -58,7 +58,7 @@ fn read(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, KIND).await?;
         let found = client.acl_read(&["role", &id], &[], &query_options(parsed)).await;
-        Ok(shown(parsed, &found.map_err(failed(&format!("Error reading role {id:?}")))?, show::role))
+        Ok(render(parsed, &found.map_err(failed(&format!("Error reading role {id:?}")))?, show::role))
     })
 }
 
@@ -75,7 +75,7 @@ fn update(parsed: &Parsed) -> Outcome {
         }
         set(&mut body, "Name", parsed.text("name"));
         set(&mut body, "Description", parsed.value("description"));
-        add_rights(&mut body, parsed)?;
+        add_links(&mut body, parsed)?;
         put((&client, parsed), &["role", &id], &body, &format!("Error updating role {id:?}"), show::role).await
     })
 }
@@ -92,7 +92,7 @@ fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found = client.acl_read(&["roles"], &[], &query_options(parsed)).await;
         let found = found.map_err(failed("Failed to retrieve the role list"))?;
-        Ok(shown(parsed, &found, |all, meta| {
+        Ok(render(parsed, &found, |all, meta| {
             rows(all).map(|one| show::listed_role(one, meta)).collect::<String>() + "\n"
         }))
     })

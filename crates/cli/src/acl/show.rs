@@ -23,7 +23,7 @@ fn meta(value: &Json, width: usize, wanted: bool) -> String {
     if !wanted {
         return String::new();
     }
-    let row = |label: &str, shown: String| format!("{label:width$}{shown}\n");
+    let row = |label: &str, rendered: String| format!("{label:width$}{rendered}\n");
     let indexes = row("Create Index:", value["CreateIndex"].to_string())
         + &row("Modify Index:", value["ModifyIndex"].to_string());
     if value["Hash"].is_null() {
@@ -34,7 +34,7 @@ fn meta(value: &Json, width: usize, wanted: bool) -> String {
 }
 
 /// Policies, roles and identities, each with its heading.
-fn rights(value: &Json, indent: &str) -> String {
+fn format_links(value: &Json, indent: &str) -> String {
     let mut out = String::new();
     let mut add = |heading: &str, rows: Vec<String>| {
         if !rows.is_empty() {
@@ -104,8 +104,8 @@ pub fn template(value: &Json, with_meta: bool) -> String {
 /// Renders the effect of a change.
 pub fn effect(value: &Json) -> String {
     let groups = value.as_array().into_iter().flatten();
-    let shown: String = groups.map(effect_on_some).collect();
-    if shown.is_empty() { "No token would have other rights.\n".to_owned() } else { shown }
+    let rendered: String = groups.map(effect_on_some).collect();
+    if rendered.is_empty() { "No token would have other rights.\n".to_owned() } else { rendered }
 }
 
 fn effect_on_some(group: &Json) -> String {
@@ -147,7 +147,7 @@ pub fn role(value: &Json, with_meta: bool) -> String {
         text(value, "Name"),
         text(value, "Description"),
         meta(value, 14, with_meta),
-        rights(value, "") + "\n",
+        format_links(value, "") + "\n",
     )
 }
 
@@ -159,7 +159,7 @@ pub fn listed_role(value: &Json, with_meta: bool) -> String {
         text(value, "Name"),
         text(value, "ID"),
         text(value, "Description"),
-        rights(value, "   "),
+        format_links(value, "   "),
     )
 }
 
@@ -170,13 +170,13 @@ fn time(text: &str) -> String {
 
 /// One token.
 pub fn token(value: &Json, with_meta: bool) -> String {
-    token_head(value, with_meta) + &rights(value, "") + "\n"
+    token_head(value, with_meta) + &format_links(value, "") + "\n"
 }
 
 /// The rows of a token before what it has.
 pub fn token_head(value: &Json, with_meta: bool) -> String {
     let mut out = String::new();
-    let mut row = |label: &str, shown: &str| out.push_str(&format!("{label:18}{shown}\n"));
+    let mut row = |label: &str, rendered: &str| out.push_str(&format!("{label:18}{rendered}\n"));
     if !text(value, "Name").is_empty() {
         row("Name:", text(value, "Name"));
     }
@@ -189,7 +189,7 @@ pub fn token_head(value: &Json, with_meta: bool) -> String {
 /// One token in a list.
 pub fn listed_token(value: &Json, with_meta: bool) -> String {
     let mut out = String::new();
-    let mut row = |label: &str, shown: &str| out.push_str(&format!("{label:18}{shown}\n"));
+    let mut row = |label: &str, rendered: &str| out.push_str(&format!("{label:18}{rendered}\n"));
     row("AccessorID:", text(value, "AccessorID"));
     match text(value, "SecretID") {
         // Servers that list no secrets may have legacy tokens.
@@ -202,7 +202,7 @@ pub fn listed_token(value: &Json, with_meta: bool) -> String {
             common(value, &mut row);
         }
     }
-    out + &meta(value, 18, with_meta) + &rights(value, "")
+    out + &meta(value, 18, with_meta) + &format_links(value, "")
 }
 
 fn common(value: &Json, row: &mut impl FnMut(&str, &str)) {

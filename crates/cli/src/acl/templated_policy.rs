@@ -2,15 +2,16 @@
 
 use model::Json;
 
-use super::{FORMAT, META, VARIABLE, failed, found, group, required, show, shown, templated_policies_of};
+use super::{FORMAT, META, VARIABLE, failed, found, group, render, required, show, templated_policies_of};
 use crate::command::{Command, Failure, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 
-const NAME: Flag = Flag::new("name", Takes::Text("string"), "Name of the templated policy, such as builtin/service.");
+const NAME: Flag =
+    Flag::new("name", ValueKind::Text("string"), "Name of the templated policy, such as builtin/service.");
 
 const FILE: Flag =
-    Flag::new("file", Takes::Text("string"), "File with the templated policy, instead of -name and -var.");
+    Flag::new("file", ValueKind::Text("string"), "File with the templated policy, instead of -name and -var.");
 
 /// The row of the group.
 pub const COMMAND: Command =
@@ -28,7 +29,7 @@ fn list(parsed: &Parsed) -> Outcome {
         let all = all.map_err(failed("Failed to retrieve the templated policies"))?;
         let names =
             |all: &Json, _| all.as_object().into_iter().flatten().map(|(name, _)| format!("{name}\n")).collect();
-        Ok(shown(parsed, &all, names))
+        Ok(render(parsed, &all, names))
     })
 }
 
@@ -37,7 +38,7 @@ fn read(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let read = client.acl_read(&["templated-policy", "name", name], &[], &query_options(parsed)).await;
         let template = found(read, format!("Templated policy not found with name {name:?}"), "Error reading it")?;
-        Ok(shown(parsed, &template, show::template))
+        Ok(render(parsed, &template, show::template))
     })
 }
 
@@ -52,6 +53,6 @@ fn preview(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let below = ["templated-policy", "preview", name];
         let policy = client.acl_post(&below, &policy["TemplateVariables"], &query_options(parsed).datacenter).await;
-        Ok(shown(parsed, &policy.map_err(failed("Failed to generate the templated policy preview"))?, show::policy))
+        Ok(render(parsed, &policy.map_err(failed("Failed to generate the templated policy preview"))?, show::policy))
     })
 }

@@ -6,40 +6,45 @@ use serde_json::json;
 
 use super::{
     DESCRIPTION, DRY_RUN, FORMAT, ID, META, NODE_IDENTITY, POLICY_ID, POLICY_NAME, SERVICE_IDENTITY, TEMPLATED_POLICY,
-    TEMPLATED_POLICY_FILE, VARIABLE, expanded, failed, full_id, group, joined, links, node_identities, put, rows,
-    service_identities, set, show, shown, templated_policies,
+    TEMPLATED_POLICY_FILE, VARIABLE, expanded, failed, full_id, group, joined, links, node_identities, put, render,
+    rows, service_identities, set, show, templated_policies,
 };
 use crate::command::{Command, Failure, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 
-const ROLE_ID: Flag = Flag::new("role-id", Takes::Text("value"), "UUID of a role. May be repeated.");
-const ROLE_NAME: Flag = Flag::new("role-name", Takes::Text("value"), "Name of a role. May be repeated.");
-const ACCESSOR: Flag = Flag::new("accessor", Takes::Text("string"), "Accessor ID of the new token, a UUID.");
-const SECRET: Flag = Flag::new("secret", Takes::Text("string"), "Secret ID of the new token, a UUID.");
-const LOCAL: Flag = Flag::new("local", Takes::Bool, "Create a token that is only valid in this datacenter.");
-const TTL: Flag = Flag::new("expires-ttl", Takes::Text("duration"), "Lifetime of the token.");
-const SELF: Flag = Flag::new("self", Takes::Bool, "Use the token of this request.");
-const EXPANDED: Flag = Flag::new("expanded", Takes::Bool, "Also show the rules of its policies, roles and identities.");
-const TOKEN_NAME: Flag = Flag::new("name", Takes::Text("string"), "Name of the new token.");
+const ROLE_ID: Flag = Flag::new("role-id", ValueKind::Text("value"), "UUID of a role. May be repeated.");
+const ROLE_NAME: Flag = Flag::new("role-name", ValueKind::Text("value"), "Name of a role. May be repeated.");
+const ACCESSOR: Flag = Flag::new("accessor", ValueKind::Text("string"), "Accessor ID of the new token, a UUID.");
+const SECRET: Flag = Flag::new("secret", ValueKind::Text("string"), "Secret ID of the new token, a UUID.");
+const LOCAL: Flag = Flag::new("local", ValueKind::Bool, "Create a token that is only valid in this datacenter.");
+const TTL: Flag = Flag::new("expires-ttl", ValueKind::Text("duration"), "Lifetime of the token.");
+const SELF: Flag = Flag::new("self", ValueKind::Bool, "Use the token of this request.");
+const EXPANDED: Flag =
+    Flag::new("expanded", ValueKind::Bool, "Also show the rules of its policies, roles and identities.");
+const TOKEN_NAME: Flag = Flag::new("name", ValueKind::Text("string"), "Name of the new token.");
 const MERGE: [Flag; 5] = [
-    Flag::new("merge-policies", Takes::Bool, "Add to the existing policies instead of replacing them."),
-    Flag::new("merge-roles", Takes::Bool, "Add to the existing roles instead of replacing them."),
+    Flag::new("merge-policies", ValueKind::Bool, "Add to the existing policies instead of replacing them."),
+    Flag::new("merge-roles", ValueKind::Bool, "Add to the existing roles instead of replacing them."),
     Flag::new(
         "merge-service-identities",
-        Takes::Bool,
+        ValueKind::Bool,
         "Add to the existing service identities instead of replacing them.",
     ),
-    Flag::new("merge-node-identities", Takes::Bool, "Add to the existing node identities instead of replacing them."),
+    Flag::new(
+        "merge-node-identities",
+        ValueKind::Bool,
+        "Add to the existing node identities instead of replacing them.",
+    ),
     Flag::new(
         "merge-templated-policies",
-        Takes::Bool,
+        ValueKind::Bool,
         "Add to the existing templated policies instead of replacing them.",
     ),
 ];
 
 const UPGRADE: Flag =
-    Flag::new("upgrade-legacy", Takes::Bool, "Upgrade a legacy token. Not supported: there are no legacy tokens.");
+    Flag::new("upgrade-legacy", ValueKind::Bool, "Upgrade a legacy token. Not supported: there are no legacy tokens.");
 
 /// The row of the group.
 pub const COMMAND: Command = group("acl token", "Manage Consul's ACL tokens", "Shows and changes tokens.");
@@ -60,13 +65,13 @@ commands! { "acl token";
 async fn accessor(client: &Client, parsed: &Parsed) -> Result<String, Failure> {
     let Some(id) = parsed.text("id") else { return Err(Failure::new("Must specify the -id parameter")) };
     let found = full_id(client, parsed, ("tokens", "token", "AccessorID"), id).await;
-    found.map_err(|why| Failure::new(format!("Error determining token ID: {why}")))
+    found.map_err(|reason| Failure::new(format!("Error determining token ID: {reason}")))
 }
 
 /// Field, the flag that keeps what it has, and the rows given.
 type LinkUpdate = (&'static str, &'static str, Vec<Json>);
 
-fn rights(parsed: &Parsed) -> Result<[LinkUpdate; 5], Failure> {
+fn link_updates(parsed: &Parsed) -> Result<[LinkUpdate; 5], Failure> {
     Ok([
         ("Policies", "merge-policies", links(parsed, "policy-id", "policy-name")),
         ("Roles", "merge-roles", links(parsed, "role-id", "role-name")),
@@ -77,8 +82,8 @@ fn rights(parsed: &Parsed) -> Result<[LinkUpdate; 5], Failure> {
 }
 
 fn create(parsed: &Parsed) -> Outcome {
-    let rights = rights(parsed)?;
-    if rights.iter().all(|(_, _, rows)| rows.is_empty()) {
+    let link_updates = link_updates(parsed)?;
+    if link_updates.iter().all(|(_, _, rows)| rows.is_empty()) {
         return Err(Failure::new(
             "Cannot create a token without specifying -policy-name, -policy-id, -role-name, -role-id, -service-identity, \
              -node-identity, -templated-policy or -templated-policy-file at least once",
@@ -90,7 +95,7 @@ fn create(parsed: &Parsed) -> Outcome {
     set(&mut body, "SecretID", parsed.text("secret"));
     set(&mut body, "Description", parsed.value("description"));
     set(&mut body, "ExpirationTTL", parsed.text("expires-ttl"));
-    for (key, _, rows) in rights {
+    for (key, _, rows) in link_updates {
         body[key] = Json::Array(rows);
     }
     with_agent(parsed, async |client| {
@@ -104,24 +109,24 @@ fn read(parsed: &Parsed) -> Outcome {
         let wrong = failed(&format!("Error reading token {id:?}"));
         let found = client.acl_read(&["token", &id], &[], &query_options(parsed)).await.map_err(&wrong)?;
         if !parsed.is_set("expanded") {
-            return Ok(shown(parsed, &found, show::token));
+            return Ok(render(parsed, &found, show::token));
         }
         let accessor = found["AccessorID"].as_str().unwrap_or_default();
         let expanded = client.acl_read(&["token", accessor], &[("expanded", "true")], &query_options(parsed)).await;
         let expanded = expanded.map_err(wrong)?;
         let rules = expanded::rules(&client, parsed, &expanded).await?;
-        Ok(shown(parsed, &expanded, |token, with_meta| expanded::token(token, with_meta, &rules)))
+        Ok(render(parsed, &expanded, |token, with_meta| expanded::token(token, with_meta, &rules)))
     })
 }
 
 fn update(parsed: &Parsed) -> Outcome {
-    let rights = rights(parsed)?;
+    let link_updates = link_updates(parsed)?;
     with_agent(parsed, async |client| {
         let id = accessor(&client, parsed).await?;
         let old = client.acl_read(&["token", &id], &[], &query_options(parsed)).await;
         let mut body = old.map_err(failed("Error when retrieving current token"))?;
         set(&mut body, "Description", parsed.value("description"));
-        for (key, merge, rows) in rights {
+        for (key, merge, rows) in link_updates {
             body[key] = if parsed.is_set(merge) { joined(&body, key, rows) } else { Json::Array(rows) };
         }
         put((&client, parsed), &["token", &id], &body, &format!("Failed to update token {id}"), show::token).await
@@ -132,8 +137,8 @@ fn clone(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = accessor(&client, parsed).await?;
         let body = json!({"Description": parsed.value("description").unwrap_or_default()});
-        let made = client.acl_put(&["token", &id, "clone"], &body, &query_options(parsed).datacenter).await;
-        Ok(shown(parsed, &made.map_err(failed("Error cloning token"))?, show::token))
+        let created = client.acl_put(&["token", &id, "clone"], &body, &query_options(parsed).datacenter).await;
+        Ok(render(parsed, &created.map_err(failed("Error cloning token"))?, show::token))
     })
 }
 
@@ -150,6 +155,6 @@ fn list(parsed: &Parsed) -> Outcome {
         let found = client.acl_read(&["tokens"], &[], &query_options(parsed)).await;
         let found = found.map_err(failed("Failed to retrieve the token list"))?;
         let pretty = |all: &Json, meta| rows(all).map(|one| show::listed_token(one, meta) + "\n").collect();
-        Ok(shown(parsed, &found, pretty))
+        Ok(render(parsed, &found, pretty))
     })
 }

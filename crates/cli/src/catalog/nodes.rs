@@ -5,7 +5,7 @@ use model::{Node, TextMap};
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
 use crate::output::table;
 
@@ -19,11 +19,11 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Lists the nodes in the catalog, optionally filtered by metadata, service or expression.",
     flags: &[
-        Flag::new("detailed", Takes::Bool, "Show full IDs, tagged addresses and metadata."),
-        Flag::new("filter", Takes::Text("expression"), "Filter expression for nodes."),
-        Flag::new("near", Takes::Text("node"), "Sort by round-trip time to this node."),
-        Flag::new("node-meta", Takes::Text("key=value"), "Only nodes with this metadata. May be repeated."),
-        Flag::new("service", Takes::Text("id or name"), "Only nodes that run this service."),
+        Flag::new("detailed", ValueKind::Bool, "Show full IDs, tagged addresses and metadata."),
+        Flag::new("filter", ValueKind::Text("expression"), "Filter expression for nodes."),
+        Flag::new("near", ValueKind::Text("node"), "Sort by round-trip time to this node."),
+        Flag::new("node-meta", ValueKind::Text("key=value"), "Only nodes with this metadata. May be repeated."),
+        Flag::new("service", ValueKind::Text("id or name"), "Only nodes that run this service."),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),

@@ -6,7 +6,7 @@ use client::{Client, Error, QueryOptions};
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
 
 /// Spaces between the longest name and the tags.
@@ -19,9 +19,9 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Lists the service names in the catalog, optionally filtered by node or node metadata.",
     flags: &[
-        Flag::new("node", Takes::Text("id or name"), "Only services of this node."),
-        Flag::new("node-meta", Takes::Text("key=value"), "Only nodes with this metadata. May be repeated."),
-        Flag::new("tags", Takes::Bool, "Also show tags."),
+        Flag::new("node", ValueKind::Text("id or name"), "Only services of this node."),
+        Flag::new("node-meta", ValueKind::Text("key=value"), "Only nodes with this metadata. May be repeated."),
+        Flag::new("tags", ValueKind::Bool, "Also show tags."),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),

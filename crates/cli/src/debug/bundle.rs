@@ -15,14 +15,14 @@ use super::Job;
 use crate::output::pretty_json;
 
 /// Only the owner can access the directory.
-const FOLDER_MODE: u32 = 0o700;
+const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 /// Longest name of the folder inside an archive; longer ones are cut.
 const NAME_MAX: usize = 50;
 
 /// A debug archive that is being made.
 pub(super) struct Bundle {
-    folder: PathBuf,
+    dir: PathBuf,
     archive: Option<PathBuf>,
     /// Names below the folder, in the order in which they were written.
     files: Vec<String>,
@@ -33,15 +33,15 @@ pub(super) struct Bundle {
 impl Bundle {
     /// Makes the folder, which must be new, and its index.
     pub(super) fn create(job: &Job, version: &str) -> Result<Self, String> {
-        let folder = PathBuf::from(&job.output);
+        let dir = PathBuf::from(&job.output);
         let archive = job.is_archived.then(|| PathBuf::from(job.product()));
-        for taken in [Some(&folder), archive.as_ref()].into_iter().flatten() {
+        for taken in [Some(&dir), archive.as_ref()].into_iter().flatten() {
             if taken.exists() {
                 return Err(format!("output directory already exists: {}", taken.display()));
             }
         }
-        let made = DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(&folder);
-        made.map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
+        let created = DirBuilder::new().recursive(true).mode(DIR_MODE).create(&dir);
+        created.map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
         let index = json!({
             "Version": 1,
             "AgentVersion": version,
@@ -49,14 +49,14 @@ impl Bundle {
             "Duration": format_duration(job.duration),
             "Targets": job.targets,
         });
-        Ok(Self { folder, archive, files: Vec::new(), index, missing: Vec::new() })
+        Ok(Self { dir, archive, files: Vec::new(), index, missing: Vec::new() })
     }
 
     /// Writes a file; `name` may have one folder in it.
     pub(super) fn add(&mut self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let path = self.folder.join(name);
+        let path = self.dir.join(name);
         if let Some(parent) = path.parent() {
-            DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(parent)?;
+            DirBuilder::new().recursive(true).mode(DIR_MODE).create(parent)?;
         }
         let mut file = File::options().write(true).create_new(true).mode(FILE_MODE).open(path)?;
         file.write_all(bytes)?;
@@ -73,8 +73,8 @@ impl Bundle {
     }
 
     /// Notes what could not be had.
-    pub(super) fn miss(&mut self, what: &str, why: &dyn std::fmt::Display) {
-        let text = format!("{what}: {why}");
+    pub(super) fn miss(&mut self, what: &str, reason: &dyn std::fmt::Display) {
+        let text = format!("{what}: {reason}");
         if !self.missing.contains(&text) {
             self.missing.push(text);
         }
@@ -91,18 +91,18 @@ impl Bundle {
         let file = File::options().write(true).create_new(true).mode(FILE_MODE).open(archive)?;
         let mut out = GzEncoder::new(file, Compression::default());
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
-        let top = top_name(&self.folder);
+        let top = top_name(&self.dir);
         for name in &self.files {
-            archive::add_file(&mut out, &format!("{top}/{name}"), &fs::read(self.folder.join(name))?, now)?;
+            archive::add_file(&mut out, &format!("{top}/{name}"), &fs::read(self.dir.join(name))?, now)?;
         }
         archive::end(&mut out)?;
         out.finish()?.sync_all()?;
-        fs::remove_dir_all(&self.folder)
+        fs::remove_dir_all(&self.dir)
     }
 }
 
-fn top_name(folder: &Path) -> String {
-    let name = folder.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+fn top_name(dir: &Path) -> String {
+    let name = dir.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let mut end = name.len().min(NAME_MAX);
     while !name.is_char_boundary(end) {
         end -= 1;

@@ -68,17 +68,17 @@ async fn interval(
     bundle: &mut Bundle,
     (now, until): (SystemTime, Instant),
 ) -> io::Result<()> {
-    let folder = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs().to_string();
+    let dir = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs().to_string();
     if job.wants("metrics") {
-        fetch(client, bundle, "/v1/agent/metrics", &format!("{folder}/metrics.json")).await?;
+        fetch(client, bundle, "/v1/agent/metrics", &format!("{dir}/metrics.json")).await?;
     }
     if job.wants("pprof") {
-        profiles(client, bundle, &folder).await?;
+        profiles(client, bundle, &dir).await?;
     }
     if job.wants("logs") {
         let log = log(client, until).await;
         match log {
-            Ok(log) => bundle.add(&format!("{folder}/consul.log"), &log)?,
+            Ok(log) => bundle.add(&format!("{dir}/consul.log"), &log)?,
             Err(error) => bundle.miss("consul.log", &error),
         }
     }
@@ -94,15 +94,15 @@ async fn recording(client: &Client, path: &str, until: Instant) -> Result<Vec<u8
 }
 
 /// Profiles of this moment, and the agent's statistics, which an agent without profiles has as well.
-async fn profiles(client: &Client, bundle: &mut Bundle, folder: &str) -> io::Result<()> {
+async fn profiles(client: &Client, bundle: &mut Bundle, dir: &str) -> io::Result<()> {
     for (path, file) in SNAPSHOTS {
         match client.fetch(path).await {
-            Ok(bytes) => bundle.add(&format!("{folder}/{file}"), &bytes)?,
+            Ok(bytes) => bundle.add(&format!("{dir}/{file}"), &bytes)?,
             Err(error) => bundle.miss(file, &format!("the agent gives no profile ({error}); see stats.json")),
         }
     }
     match client.agent_self().await {
-        Ok(facts) => bundle.add_json(&format!("{folder}/stats.json"), facts["Stats"].to_string().as_bytes()),
+        Ok(facts) => bundle.add_json(&format!("{dir}/stats.json"), facts["Stats"].to_string().as_bytes()),
         Err(error) => {
             bundle.miss("stats.json", &error);
             Ok(())

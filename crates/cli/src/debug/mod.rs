@@ -12,7 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::bundle::Bundle;
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
-use super::flags::{Flag, Parsed, Takes};
+use super::flags::{Flag, Parsed, ValueKind};
 
 /// Targets that can be captured, in the order of their names in the help.
 const TARGETS: [&str; 6] = ["metrics", "logs", "pprof", "host", "agent", "members"];
@@ -36,15 +36,15 @@ pub const COMMAND: Command = Command {
             The agent omits tokens and keys, but the archive contains names, addresses and metadata. Review it \
             before you share it. index.json lists data that could not be captured, with the reason.",
     flags: &[
-        Flag::new("archive", Takes::Bool, "Create one archive file (default) instead of a directory."),
+        Flag::new("archive", ValueKind::Bool, "Create one archive file (default) instead of a directory."),
         Flag::new(
             "capture",
-            Takes::Text("value"),
+            ValueKind::Text("value"),
             "Data to capture: metrics, logs, pprof, host, agent or members. May be repeated. Defaults to all.",
         ),
-        Flag::new("duration", Takes::Text("duration"), "Duration of the capture, at least 10s. Defaults to 2m."),
-        Flag::new("interval", Takes::Text("duration"), "Interval between captures, at least 5s. Defaults to 30s."),
-        Flag::new("output", Takes::Text("string"), "Name of the archive, without .tar.gz, or of the directory."),
+        Flag::new("duration", ValueKind::Text("duration"), "Duration of the capture, at least 10s. Defaults to 2m."),
+        Flag::new("interval", ValueKind::Text("duration"), "Interval between captures, at least 5s. Defaults to 30s."),
+        Flag::new("output", ValueKind::Text("string"), "Name of the archive, without .tar.gz, or of the directory."),
     ],
     shared: Shared::Http,
     run: Run::Once(run),

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
-use super::flags::{Flag, Parsed, Takes};
+use super::flags::{Flag, Parsed, ValueKind};
 
 /// TTL of the session, which is renewed.
 const SESSION_TTL: &str = "15s";
@@ -38,16 +38,20 @@ pub const COMMAND: Command = Command {
             its output. If the command is -, it reads a script from stdin. Agents only participate with \
             disable_remote_exec = false. The exit status is 2 if the command failed on any agent.",
     flags: &[
-        Flag::new("node", Takes::Text("string"), "Regular expression for node names."),
-        Flag::new("prefix", Takes::Text("string"), "Prefix of the keys for this command. Defaults to _rexec."),
-        Flag::new("service", Takes::Text("string"), "Regular expression for service names on a node."),
-        Flag::new("shell", Takes::Bool, "Run the command in a shell (default)."),
-        Flag::new("tag", Takes::Text("string"), "Regular expression for service tags. Requires -service."),
-        Flag::new("verbose", Takes::Bool, "Show more details."),
-        Flag::new("wait", Takes::Text("duration"), "Time without output after which the command ends. Defaults to 2s."),
+        Flag::new("node", ValueKind::Text("string"), "Regular expression for node names."),
+        Flag::new("prefix", ValueKind::Text("string"), "Prefix of the keys for this command. Defaults to _rexec."),
+        Flag::new("service", ValueKind::Text("string"), "Regular expression for service names on a node."),
+        Flag::new("shell", ValueKind::Bool, "Run the command in a shell (default)."),
+        Flag::new("tag", ValueKind::Text("string"), "Regular expression for service tags. Requires -service."),
+        Flag::new("verbose", ValueKind::Bool, "Show more details."),
+        Flag::new(
+            "wait",
+            ValueKind::Text("duration"),
+            "Time without output after which the command ends. Defaults to 2s.",
+        ),
         Flag::new(
             "wait-repl",
-            Takes::Text("duration"),
+            ValueKind::Text("duration"),
             "Time for replication before the agents are notified. Defaults to 200ms.",
         ),
     ],
@@ -73,7 +77,7 @@ impl Job {
         let time = |name: &str, default: Duration| match parsed.value(name) {
             None => Ok(default),
             Some(value) => parse_duration(value)
-                .map_err(|_| Failure::misuse(format!("invalid value {value:?} for flag -{name}: parse error"))),
+                .map_err(|_| Failure::usage_error(format!("invalid value {value:?} for flag -{name}: parse error"))),
         };
         let (wait, replication_wait) = (time("wait", WAIT_DEFAULT)?, time("wait-repl", REPLICATION_WAIT_DEFAULT)?);
         let spec = spec(parsed, wait)?;
@@ -103,7 +107,7 @@ impl Job {
     }
 
     /// Returns the prefix of all keys of a session.
-    fn folder(&self, session: &SessionId) -> String {
+    fn dir(&self, session: &SessionId) -> String {
         if self.prefix.is_empty() { format!("{session}/") } else { format!("{}/{session}/", self.prefix) }
     }
 
@@ -118,7 +122,7 @@ impl Job {
 fn spec(parsed: &Parsed, wait: Duration) -> Result<Value, Failure> {
     let mut spec = Map::new();
     match parsed.args.as_slice() {
-        [] => return Err(Failure::misuse("Must specify a command to execute")),
+        [] => return Err(Failure::usage_error("Must specify a command to execute")),
         [word] if word == "-" => {
             let mut script = Vec::new();
             let read = std::io::stdin().lock().read_to_end(&mut script);
@@ -159,7 +163,7 @@ async fn execute(job: &Job, client: &Client) -> Outcome {
     };
     // What cannot be removed now is removed with the session when nobody renews it.
     let _ = client.session_destroy(&session, &job.datacenter).await;
-    let _ = client.kv_delete_tree(&Key::from(job.folder(&session).trim_end_matches('/')), &job.datacenter).await;
+    let _ = client.kv_delete_tree(&Key::from(job.dir(&session).trim_end_matches('/')), &job.datacenter).await;
     outcome
 }
 
@@ -195,7 +199,7 @@ async fn begin(job: &Job, client: &Client, own: &str) -> Result<SessionId, Strin
 }
 
 async fn with_session(job: &Job, client: &Client, session: &SessionId) -> Outcome {
-    let key = Key::from(format!("{}job", job.folder(session)).as_str());
+    let key = Key::from(format!("{}job", job.dir(session)).as_str());
     let options = PutOptions {
         condition: Condition::Acquire(session.clone()),
         datacenter: job.datacenter.clone(),
@@ -214,6 +218,6 @@ async fn with_session(job: &Job, client: &Client, session: &SessionId) -> Outcom
     let fired = client.fire_event(&event, &job.datacenter).await;
     let id = fired.map_err(|error| Failure::new(format!("Failed to fire event: {error}")))?;
     job.print_verbose(&format!("Fired remote execution event: {id}"));
-    let code = results::follow(job, client, &job.folder(session)).await?;
+    let code = results::follow(job, client, &job.dir(session)).await?;
     Ok(Report { code, ..Report::default() })
 }

@@ -40,7 +40,7 @@ impl ResultKey {
 }
 
 /// Tells what comes until nothing comes for some time; the exit code.
-pub(super) async fn follow(job: &Job, client: &Client, folder: &str) -> Result<u8, Failure> {
+pub(super) async fn follow(job: &Job, client: &Client, dir: &str) -> Result<u8, Failure> {
     let started = Instant::now();
     let (mut seen, mut index) = (BTreeSet::new(), 0);
     let (mut acks, mut exits, mut failures) = (0_u64, 0_u64, 0_u64);
@@ -57,29 +57,29 @@ pub(super) async fn follow(job: &Job, client: &Client, folder: &str) -> Result<u
             // Whole milliseconds, as an agent counts; never none, which would wait for minutes.
             ..QueryOptions::blocking(index, left.max(Duration::from_millis(1)))
         };
-        let found = client.kv_keys(&Key::from(folder), "", &options).await;
+        let found = client.kv_keys(&Key::from(dir), "", &options).await;
         let found = found.map_err(|error| Failure::new(format!("Error retrieving results: {error}")))?;
         // An index that goes back means that the servers began anew.
         index = if found.index < index { 0 } else { found.index };
         let new: BTreeSet<ResultKey> = found
             .rows
             .iter()
-            .filter_map(|key| ResultKey::of(key.strip_prefix(folder)?))
-            .filter(|said| !seen.contains(said))
+            .filter_map(|key| ResultKey::of(key.strip_prefix(dir)?))
+            .filter(|printed| !seen.contains(printed))
             .collect();
-        for said in new {
+        for printed in new {
             quiet_since = Instant::now();
-            match &said {
+            match &printed {
                 ResultKey::Ack(node) => {
                     acks += 1;
                     job.print_verbose(&format!("==> {node}: acknowledged"));
                 }
                 ResultKey::Out(node, number) => {
-                    let value = value(job, client, &format!("{folder}{node}/out/{number}")).await?;
+                    let value = value(job, client, &format!("{dir}{node}/out/{number}")).await?;
                     print_output(job, node, &value);
                 }
                 ResultKey::Exit(node) => {
-                    let value = value(job, client, &format!("{folder}{node}/exit")).await?;
+                    let value = value(job, client, &format!("{dir}{node}/exit")).await?;
                     let code = String::from_utf8_lossy(&value).trim().to_owned();
                     exits += 1;
                     failures += u64::from(code != "0");
@@ -87,7 +87,7 @@ pub(super) async fn follow(job: &Job, client: &Client, folder: &str) -> Result<u
                 }
             }
             if seen.len() < KEYS_MAX {
-                seen.insert(said);
+                seen.insert(printed);
             }
         }
     }

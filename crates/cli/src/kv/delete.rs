@@ -2,7 +2,7 @@
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
 
 /// The row.
@@ -12,9 +12,9 @@ pub const COMMAND: Command = Command {
     usage: "[options] KEY_OR_PREFIX",
     about: "Deletes a key, or with -recurse all keys with the given prefix.",
     flags: &[
-        Flag::new("cas", Takes::Bool, "Delete the key only if its ModifyIndex equals -modify-index."),
-        Flag::new("modify-index", Takes::Uint, "ModifyIndex for -cas."),
-        Flag::new("recurse", Takes::Bool, "Delete all keys with the given prefix."),
+        Flag::new("cas", ValueKind::Bool, "Delete the key only if its ModifyIndex equals -modify-index."),
+        Flag::new("modify-index", ValueKind::Uint, "ModifyIndex for -cas."),
+        Flag::new("recurse", ValueKind::Bool, "Delete all keys with the given prefix."),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),

@@ -6,7 +6,7 @@ use model::KvEntry;
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
 
 /// The row.
@@ -17,12 +17,12 @@ pub const COMMAND: Command = Command {
     about: "Prints the value of a key. With -recurse or -keys, it lists all entries or keys with the given \
             prefix (default: all).",
     flags: &[
-        Flag::new("at-index", Takes::Uint, "Print the value at this Raft index, if the key history contains it."),
-        Flag::new("base64", Takes::Bool, "Print values in base64."),
-        Flag::new("detailed", Takes::Bool, "Print all fields of the entry."),
-        Flag::new("keys", Takes::Bool, "List keys up to the next separator."),
-        Flag::new("recurse", Takes::Bool, "List all entries with the given prefix."),
-        Flag::new("separator", Takes::Text("string"), "Separator for -keys. Defaults to /."),
+        Flag::new("at-index", ValueKind::Uint, "Print the value at this Raft index, if the key history contains it."),
+        Flag::new("base64", ValueKind::Bool, "Print values in base64."),
+        Flag::new("detailed", ValueKind::Bool, "Print all fields of the entry."),
+        Flag::new("keys", ValueKind::Bool, "List keys up to the next separator."),
+        Flag::new("recurse", ValueKind::Bool, "List all entries with the given prefix."),
+        Flag::new("separator", ValueKind::Text("string"), "Separator for -keys. Defaults to /."),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),

@@ -5,7 +5,7 @@ use client::KvPast;
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
 use crate::output::table;
 
@@ -16,7 +16,7 @@ pub const COMMAND: Command = Command {
     usage: "[options] KEY",
     about: "Lists the current and past versions of a key, newest first. Servers only keep past versions if \
             limits.kv_history_versions is set.",
-    flags: &[Flag::new("base64", Takes::Bool, "Print values in base64.")],
+    flags: &[Flag::new("base64", ValueKind::Bool, "Print values in base64.")],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::{data, too_many};
 
 /// The row.
@@ -15,7 +15,7 @@ pub const COMMAND: Command = Command {
     synopsis: "Imports a tree stored as JSON to the KV store",
     usage: "[options] DATA",
     about: "Writes the entries printed by `consul kv export`. DATA is JSON, @FILE, or - for stdin.",
-    flags: &[Flag::new("prefix", Takes::Text("string"), "Prefix to add to each key.")],
+    flags: &[Flag::new("prefix", ValueKind::Text("string"), "Prefix to add to each key.")],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };

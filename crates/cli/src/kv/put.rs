@@ -6,7 +6,7 @@ use model::SessionId;
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::{data, too_many};
 
 /// The row.
@@ -16,14 +16,14 @@ pub const COMMAND: Command = Command {
     usage: "[options] KEY [DATA]",
     about: "Writes a key. DATA is the value, @FILE, or - for stdin. Without DATA, the value is empty.",
     flags: &[
-        Flag::new("acquire", Takes::Bool, "Acquire the lock of the key for -session."),
-        Flag::new("base64", Takes::Bool, "Decode DATA from base64."),
-        Flag::new("cas", Takes::Bool, "Write only if the key's ModifyIndex equals -modify-index."),
-        Flag::new("flags", Takes::Uint, "Integer to store with the value."),
-        Flag::new("modify-index", Takes::Uint, "ModifyIndex for -cas. 0 means that the key must not exist."),
-        Flag::new("release", Takes::Bool, "Release the lock of the key held by -session."),
-        Flag::new("ttl", Takes::Text("duration"), "Delete the key after this time, such as 30s."),
-        Flag::new("session", Takes::Text("string"), "Session for -acquire and -release."),
+        Flag::new("acquire", ValueKind::Bool, "Acquire the lock of the key for -session."),
+        Flag::new("base64", ValueKind::Bool, "Decode DATA from base64."),
+        Flag::new("cas", ValueKind::Bool, "Write only if the key's ModifyIndex equals -modify-index."),
+        Flag::new("flags", ValueKind::Uint, "Integer to store with the value."),
+        Flag::new("modify-index", ValueKind::Uint, "ModifyIndex for -cas. 0 means that the key must not exist."),
+        Flag::new("release", ValueKind::Bool, "Release the lock of the key held by -session."),
+        Flag::new("ttl", ValueKind::Text("duration"), "Delete the key after this time, such as 30s."),
+        Flag::new("session", ValueKind::Text("string"), "Session for -acquire and -release."),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),

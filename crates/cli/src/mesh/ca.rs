@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{datacenter, group};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::pretty_json;
 
 /// The row of `connect`.
@@ -40,8 +40,8 @@ pub const SET_CONFIG: Command = Command {
     about: "Replaces the settings of the certificate authority. A new PrivateKey or RootCert starts a rotation \
             of the root certificate.",
     flags: &[
-        Flag::new("config-file", Takes::Text("string"), "JSON file with the settings: Provider and Config."),
-        Flag::new("force-without-cross-signing", Takes::Bool, "Do not cross-sign the new root with the old one."),
+        Flag::new("config-file", ValueKind::Text("string"), "JSON file with the settings: Provider and Config."),
+        Flag::new("force-without-cross-signing", ValueKind::Bool, "Do not cross-sign the new root with the old one."),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(set_config),
@@ -51,11 +51,11 @@ fn get_config(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found = client.document(&["connect", "ca", "configuration"], &[], &query_options(parsed)).await;
         let found = found.map_err(|error| Failure::new(format!("Error querying CA configuration: {error}")))?;
-        let mut shown = serde_json::Map::new();
+        let mut rendered = serde_json::Map::new();
         for field in ["Provider", "Config", "State", "CreateIndex", "ModifyIndex"] {
-            shown.insert(field.to_owned(), found.get(field).cloned().unwrap_or_default());
+            rendered.insert(field.to_owned(), found.get(field).cloned().unwrap_or_default());
         }
-        Ok(Report::line(pretty_json(&Json::Object(shown), b"\t")))
+        Ok(Report::line(pretty_json(&Json::Object(rendered), b"\t")))
     })
 }
 
@@ -66,8 +66,8 @@ fn set_config(parsed: &Parsed) -> Outcome {
     let text = std::fs::read_to_string(path)
         .map_err(|error| Failure::new(format!("Error reading config file: open {path}: {}", os_error_text(&error))))?;
     let given: Json = serde_json::from_str(&text).map_err(|error| {
-        let why = if error.is_eof() { "unexpected end of JSON input".to_owned() } else { error.to_string() };
-        Failure::new(format!("Error parsing config file: {why}"))
+        let reason = if error.is_eof() { "unexpected end of JSON input".to_owned() } else { error.to_string() };
+        Failure::new(format!("Error parsing config file: {reason}"))
     })?;
     let field = |name: &str| {
         let pairs = given.as_object().into_iter().flatten();

@@ -6,12 +6,12 @@ use model::Json;
 use super::{datacenter, group};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::data;
 use crate::output::pretty_json;
 
-const KIND: Flag = Flag::new("kind", Takes::Text("string"), "Kind of the entry.");
-const NAME: Flag = Flag::new("name", Takes::Text("string"), "Name of the entry.");
+const KIND: Flag = Flag::new("kind", ValueKind::Text("string"), "Kind of the entry.");
+const NAME: Flag = Flag::new("name", ValueKind::Text("string"), "Name of the entry.");
 
 /// The row of the group.
 pub const COMMAND: Command = group(
@@ -37,8 +37,8 @@ pub const WRITE: Command = Command {
     usage: "[options] <configuration>",
     about: "Writes a config entry from a file in HCL or JSON, or from stdin if the file is -.",
     flags: &[
-        Flag::new("cas", Takes::Bool, "Write only if the entry's ModifyIndex equals -modify-index."),
-        Flag::new("modify-index", Takes::Uint, "ModifyIndex for -cas. 0 means that the entry must not exist."),
+        Flag::new("cas", ValueKind::Bool, "Write only if the entry's ModifyIndex equals -modify-index."),
+        Flag::new("modify-index", ValueKind::Uint, "ModifyIndex for -cas. 0 means that the entry must not exist."),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(write),
@@ -54,9 +54,9 @@ pub const DELETE: Command = row(
     &[
         KIND,
         NAME,
-        Flag::new("filename", Takes::Text("string"), "File with the entry, instead of -kind and -name."),
-        Flag::new("cas", Takes::Bool, "Delete only if the entry's ModifyIndex equals -modify-index."),
-        Flag::new("modify-index", Takes::Uint, "ModifyIndex for -cas."),
+        Flag::new("filename", ValueKind::Text("string"), "File with the entry, instead of -kind and -name."),
+        Flag::new("cas", ValueKind::Bool, "Delete only if the entry's ModifyIndex equals -modify-index."),
+        Flag::new("modify-index", ValueKind::Uint, "ModifyIndex for -cas."),
     ],
     delete,
 );
@@ -67,12 +67,12 @@ fn write(parsed: &Parsed) -> Outcome {
         return Err(Failure::new(text));
     };
     let argument = if path == "-" { path.clone() } else { format!("@{path}") };
-    let bytes = data(&argument).map_err(|why| Failure::new(format!("Failed to load data: {why}")))?;
+    let bytes = data(&argument).map_err(|reason| Failure::new(format!("Failed to load data: {reason}")))?;
     let parsed_entry = ::config::parse_entry(&String::from_utf8_lossy(&bytes))
         .map_err(|error| Failure::new(format!("Failed to decode config entry input: {error}")))?;
     let err = parsed_entry.warning().map(|warning| format!("Warning: {warning}\n")).unwrap_or_default();
     let entry = parsed_entry.entry;
-    let shown = format!("{}/{}", entry.kind, entry.name);
+    let rendered = format!("{}/{}", entry.kind, entry.name);
     let body = serde_json::to_value(&entry)
         .map_err(|error| Failure::new(format!("Failed to encode the config entry: {error}")))?;
     let index = parsed.uint("modify-index").unwrap_or_default().to_string();
@@ -82,10 +82,10 @@ fn write(parsed: &Parsed) -> Outcome {
     }
     with_agent(parsed, async |client| {
         let done = client.write_document(Method::Put, &["config"], &pairs, &body).await;
-        let done = done.map_err(|error| Failure::new(format!("Error writing config entry {shown}: {error}")))?;
+        let done = done.map_err(|error| Failure::new(format!("Error writing config entry {rendered}: {error}")))?;
         match done {
-            Json::Bool(true) => Ok(Report { err, ..Report::line(format!("Config entry written: {shown}")) }),
-            _ => Err(Failure::new(format!("Config entry not updated: {shown}"))),
+            Json::Bool(true) => Ok(Report { err, ..Report::line(format!("Config entry written: {rendered}")) }),
+            _ => Err(Failure::new(format!("Config entry not updated: {rendered}"))),
         }
     })
 }
@@ -97,7 +97,7 @@ fn needed<'p>(parsed: &'p Parsed, name: &str) -> Result<&'p str, Failure> {
 
 fn read(parsed: &Parsed) -> Outcome {
     let (kind, name) = (needed(parsed, "kind")?, needed(parsed, "name")?);
-    let wrong = |why: String| Failure::new(format!("Error reading config entry {kind}/{name}: {why}"));
+    let wrong = |reason: String| Failure::new(format!("Error reading config entry {kind}/{name}: {reason}"));
     kind.parse::<model::EntryKind>().map_err(|error| wrong(error.to_string()))?;
     with_agent(parsed, async |client| {
         let found = client.document(&["config", kind, name], &[], &query_options(parsed)).await;
@@ -120,7 +120,8 @@ fn list(parsed: &Parsed) -> Outcome {
 fn delete(parsed: &Parsed) -> Outcome {
     let (kind, name) = match parsed.text("filename") {
         Some(path) => {
-            let bytes = data(&format!("@{path}")).map_err(|why| Failure::new(format!("Failed to load data: {why}")))?;
+            let bytes =
+                data(&format!("@{path}")).map_err(|reason| Failure::new(format!("Failed to load data: {reason}")))?;
             let read = ::config::parse_entry(&String::from_utf8_lossy(&bytes));
             let entry =
                 read.map_err(|error| Failure::new(format!("Failed to decode config entry input: {error}")))?.entry;

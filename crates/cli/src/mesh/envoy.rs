@@ -17,7 +17,7 @@ use xds::bootstrap::Bootstrap;
 use super::{catalog_proxy, gateway};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{token, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::login::write_secret;
 
 /// Default port for the configuration of proxies.
@@ -37,47 +37,51 @@ pub const COMMAND: Command = Command {
         gateway::ADDRESS,
         Flag::new(
             "admin-access-log-path",
-            Takes::Text("string"),
+            ValueKind::Text("string"),
             "File for the access log of Envoy's admin interface.",
         ),
         Flag::new(
             "admin-bind",
-            Takes::Text("address"),
+            ValueKind::Text("address"),
             "Address of Envoy's admin interface. Defaults to localhost:19000.",
         ),
-        Flag::new("bootstrap", Takes::Bool, "Print the configuration that Envoy starts with, and exit."),
+        Flag::new("bootstrap", ValueKind::Bool, "Print the configuration that Envoy starts with, and exit."),
         gateway::DEREGISTER,
-        Flag::new("envoy-binary", Takes::Text("string"), "Path of Envoy. Defaults to envoy in $PATH."),
+        Flag::new("envoy-binary", ValueKind::Text("string"), "Path of Envoy. Defaults to envoy in $PATH."),
         Flag::new(
             "envoy-ready-bind-address",
-            Takes::Text("address"),
+            ValueKind::Text("address"),
             "Address where a sidecar answers /ready once it has its configuration. Needs -envoy-ready-bind-port.",
         ),
-        Flag::new("envoy-ready-bind-port", Takes::Uint, "Port for -envoy-ready-bind-address."),
+        Flag::new("envoy-ready-bind-port", ValueKind::Uint, "Port for -envoy-ready-bind-address."),
         gateway::GATEWAY,
         Flag::new(
             "grpc-addr",
-            Takes::Text("address"),
+            ValueKind::Text("address"),
             "Address of the agent's gRPC port; with https:// for port 8503. Also CONSUL_GRPC_ADDR. Defaults to the port that the agent reports.",
         ),
-        Flag::new("grpc-ca-file", Takes::Text("string"), "CA certificates for gRPC with TLS. Also CONSUL_GRPC_CACERT."),
+        Flag::new(
+            "grpc-ca-file",
+            ValueKind::Text("string"),
+            "CA certificates for gRPC with TLS. Also CONSUL_GRPC_CACERT.",
+        ),
         Flag::new(
             "node-name",
-            Takes::Text("string"),
+            ValueKind::Text("string"),
             "Node in the catalog with the registration of -proxy-id, for a proxy that is not registered with an agent.",
         ),
-        Flag::new("output", Takes::Text("path"), "With -bootstrap: write the configuration to this file instead."),
-        Flag::new("proxy-id", Takes::Text("string"), "ID of the proxy's registration. Also CONNECT_PROXY_ID."),
+        Flag::new("output", ValueKind::Text("path"), "With -bootstrap: write the configuration to this file instead."),
+        Flag::new("proxy-id", ValueKind::Text("string"), "ID of the proxy's registration. Also CONNECT_PROXY_ID."),
         gateway::REGISTER,
         gateway::SERVICE,
         Flag::new(
             "sidecar-for",
-            Takes::Text("string"),
+            ValueKind::Text("string"),
             "ID of the service instance whose sidecar this proxy is. Also CONNECT_SIDECAR_FOR.",
         ),
         Flag::new(
             "wait",
-            Takes::Text("duration"),
+            ValueKind::Text("duration"),
             "With -node-name: longest wait for the registration. Defaults to 0s.",
         ),
         gateway::WAN_ADDRESS,

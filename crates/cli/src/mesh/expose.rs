@@ -8,7 +8,7 @@ use super::datacenter;
 use super::intention::{ALL, find, replace};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -18,11 +18,11 @@ pub const COMMAND: Command = Command {
     about: "Exposes a service of the mesh on a port of an ingress gateway and allows the gateway to connect to \
             it.",
     flags: &[
-        Flag::new("host", Takes::Text("value"), "Host name of the service. May be repeated."),
-        Flag::new("ingress-gateway", Takes::Text("string"), "Name of the gateway. Required."),
-        Flag::new("port", Takes::Int, "Port of the gateway. Required."),
-        Flag::new("protocol", Takes::Text("string"), "Protocol of the port. Defaults to tcp."),
-        Flag::new("service", Takes::Text("string"), "Name of the service. Required."),
+        Flag::new("host", ValueKind::Text("value"), "Host name of the service. May be repeated."),
+        Flag::new("ingress-gateway", ValueKind::Text("string"), "Name of the gateway. Required."),
+        Flag::new("port", ValueKind::Int, "Port of the gateway. Required."),
+        Flag::new("protocol", ValueKind::Text("string"), "Protocol of the port. Defaults to tcp."),
+        Flag::new("service", ValueKind::Text("string"), "Name of the service. Required."),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
@@ -105,8 +105,8 @@ fn listen(entry: &mut Json, port: i64, protocol: &str, service: &str, hosts: &[&
 /// Lets the gateway call the service; what was done.
 async fn allow(client: &Client, parsed: &Parsed, gateway: &str, service: &str) -> Result<String, Failure> {
     let names = format!("{gateway:?} -> {service:?}");
-    let looked = find(client, parsed, gateway, service).await;
-    let old = looked.map_err(|error| Failure::new(format!("Error looking up existing intention: {error}")))?;
+    let lookup = find(client, parsed, gateway, service).await;
+    let old = lookup.map_err(|error| Failure::new(format!("Error looking up existing intention: {error}")))?;
     let wrong = |verb: &str, error: client::Error| Failure::new(format!("Error {verb} intention: {error}"));
     if let Some(mut old) = old {
         if old["Action"] == "allow" {
@@ -121,8 +121,8 @@ async fn allow(client: &Client, parsed: &Parsed, gateway: &str, service: &str) -
     } else {
         let new =
             json!({ "SourceName": gateway, "DestinationName": service, "SourceType": "consul", "Action": "allow" });
-        let made = client.write_document(Method::Post, &ALL, &datacenter(parsed), &new).await;
-        made.map_err(|error| wrong("creating", error))?;
+        let created = client.write_document(Method::Post, &ALL, &datacenter(parsed), &new).await;
+        created.map_err(|error| wrong("creating", error))?;
     }
     Ok(format!("Successfully set up intention for {names}"))
 }

@@ -6,7 +6,7 @@ use proxy::join;
 use proxy::registration::services;
 use serde_json::json;
 
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::sources;
 
 /// Port that a gateway is registered with, unless `-address` names one.
@@ -14,29 +14,32 @@ const PORT: u16 = 8443;
 /// Time after which the agent removes a gateway that does not answer.
 const DEREGISTER_AFTER: &str = "6h";
 
-pub(super) const GATEWAY: Flag =
-    Flag::new("gateway", Takes::Text("string"), "Start Envoy as a gateway: \"api\", \"ingress\" or \"terminating\".");
+pub(super) const GATEWAY: Flag = Flag::new(
+    "gateway",
+    ValueKind::Text("string"),
+    "Start Envoy as a gateway: \"api\", \"ingress\" or \"terminating\".",
+);
 pub(super) const REGISTER: Flag =
-    Flag::new("register", Takes::Bool, "Register the gateway with the agent before it starts.");
+    Flag::new("register", ValueKind::Bool, "Register the gateway with the agent before it starts.");
 pub(super) const SERVICE: Flag = Flag::new(
     "service",
-    Takes::Text("string"),
+    ValueKind::Text("string"),
     "Service name of the gateway. Defaults to its kind, such as ingress-gateway.",
 );
 pub(super) const ADDRESS: Flag = Flag::new(
     "address",
-    Takes::Text("address"),
+    ValueKind::Text("address"),
     "Address in the registration of the gateway, where its health check asks for /ready. Defaults to port 8443 of the agent's \
      address.",
 );
 pub(super) const WAN_ADDRESS: Flag = Flag::new(
     "wan-address",
-    Takes::Text("address"),
+    ValueKind::Text("address"),
     "Address for other datacenters in the registration of the gateway.",
 );
 pub(super) const DEREGISTER: Flag = Flag::new(
     "deregister-after-critical",
-    Takes::Text("duration"),
+    ValueKind::Text("duration"),
     "Time after which the agent removes a gateway that does not answer. Defaults to 6h.",
 );
 

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::{datacenter, group};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 
 pub(super) const ALL: [&str; 2] = ["connect", "intentions"];
 const EXACT: [&str; 3] = ["connect", "intentions", "exact"];
@@ -38,12 +38,12 @@ pub const CREATE: Command = row(
     "Create intentions for service connections.",
     "[options] SRC DST",
     &[
-        Flag::new("allow", Takes::Bool, "Allow connections from the source to the destination (default)."),
-        Flag::new("deny", Takes::Bool, "Deny connections from the source to the destination."),
-        Flag::new("dry-run", Takes::Bool, "Only count and log what the intention would deny. Needs Envoy."),
-        Flag::new("file", Takes::Bool, "Read the intentions from JSON files, one per file."),
-        Flag::new("meta", Takes::Text("value"), "Metadata as key=value. May be repeated."),
-        Flag::new("replace", Takes::Bool, "Replace an existing intention between the same services."),
+        Flag::new("allow", ValueKind::Bool, "Allow connections from the source to the destination (default)."),
+        Flag::new("deny", ValueKind::Bool, "Deny connections from the source to the destination."),
+        Flag::new("dry-run", ValueKind::Bool, "Only count and log what the intention would deny. Needs Envoy."),
+        Flag::new("file", ValueKind::Bool, "Read the intentions from JSON files, one per file."),
+        Flag::new("meta", ValueKind::Text("value"), "Metadata as key=value. May be repeated."),
+        Flag::new("replace", ValueKind::Bool, "Replace an existing intention between the same services."),
     ],
     create,
 );
@@ -63,8 +63,8 @@ pub const MATCH: Command = row(
     "Show intentions that match a source or destination.",
     "[options] SRC|DST",
     &[
-        Flag::new("destination", Takes::Bool, "Match the argument with the destination (default)."),
-        Flag::new("source", Takes::Bool, "Match the argument with the source."),
+        Flag::new("destination", ValueKind::Bool, "Match the argument with the destination (default)."),
+        Flag::new("source", ValueKind::Bool, "Match the argument with the source."),
     ],
     matching,
 );
@@ -83,7 +83,7 @@ fn end(intention: &Json, side: &str) -> String {
     }
 }
 
-fn shown(intention: &Json) -> String {
+fn describe(intention: &Json) -> String {
     let tried = if intention["DryRun"] == true { ", dry run" } else { "" };
     format!("{} => {} ({}{tried})", end(intention, "Source"), end(intention, "Destination"), action(intention))
 }
@@ -130,8 +130,8 @@ fn wanted(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
     let (source, destination) = (split(source), split(destination));
     let meta = parsed.values("meta").map(|pair| {
         let parts = pair.split_once('=').map(|(key, value)| (key.to_owned(), value.into()));
-        let why = format!("invalid value {pair:?} for flag -meta: Missing \"=\" value in argument: {pair}");
-        parts.ok_or_else(|| Failure::new(why))
+        let reason = format!("invalid value {pair:?} for flag -meta: Missing \"=\" value in argument: {pair}");
+        parts.ok_or_else(|| Failure::new(reason))
     });
     let mut intention = json!({
         "SourceNS": source.0,
@@ -156,7 +156,7 @@ fn create(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let mut done = String::new();
         for intention in &wanted {
-            let text = shown(intention);
+            let text = describe(intention);
             let wrong = |verb: &str, error: &Error| Failure {
                 done: done.clone(),
                 ..Failure::new(format!("Error {verb} intention {text:?}: {error}"))
@@ -169,8 +169,8 @@ fn create(parsed: &Parsed) -> Outcome {
                 replace(&client, parsed, &old, intention).await.map_err(|error| wrong("replacing", &error))?;
                 continue;
             }
-            let made = client.write_document(Method::Post, &ALL, &datacenter(parsed), intention).await;
-            made.map_err(|error| wrong("creating", &error))?;
+            let created = client.write_document(Method::Post, &ALL, &datacenter(parsed), intention).await;
+            created.map_err(|error| wrong("creating", &error))?;
             done.push_str(&format!("Created: {text}\n"));
         }
         Ok(Report { out: done.into_bytes(), ..Report::default() })
@@ -233,11 +233,11 @@ fn get(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let found = match parsed.args.as_slice() {
             [id] => client.document(&[ALL[0], ALL[1], id], &[], &query_options(parsed)).await.map_err(|error| {
-                let why = match error {
+                let reason = match error {
                     Error::Status { status, body } => format!("Unexpected response {status}: {body}"),
                     other => other.to_string(),
                 };
-                Failure::new(format!("Error reading the intention: {why}"))
+                Failure::new(format!("Error reading the intention: {reason}"))
             })?,
             [source, destination] => between(&client, parsed, source, destination).await?,
             _ => return Err(wrong_arguments()),
@@ -290,7 +290,7 @@ fn matching(parsed: &Parsed) -> Outcome {
         let found = client.document(&[ALL[0], ALL[1], "match"], &pairs, &query_options(parsed)).await;
         let found = found.map_err(|error| Failure::new(format!("Error matching the connection: {error}")))?;
         let all = found.as_object().into_iter().flatten().flat_map(|(_, all)| all.as_array().into_iter().flatten());
-        Ok(Report::lines(all.map(shown)))
+        Ok(Report::lines(all.map(describe)))
     })
 }
 

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::proxy::{GRACE, start};
 use crate::command::{Command, Failure, Outcome, Run, Shared};
 use crate::connect::agent;
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 
 /// Socket between the proxy and its helper.
 const SOCKET: &str = "/run/concord/helper.sock";
@@ -30,54 +30,54 @@ pub const COMMAND: Command = Command {
     flags: &[
         Flag::new(
             "bearer-token-file",
-            Takes::Text("path"),
+            ValueKind::Text("path"),
             "File with the credential for -login-method, such as the token of a ServiceAccount.",
         ),
         Flag::new(
             "cluster",
-            Takes::Text("string"),
+            ValueKind::Text("string"),
             "With -helper: ConsulCluster to which the proxy belongs, as NAMESPACE/NAME. Its own pods start without the mesh.",
         ),
         Flag::new(
             "cni-bin-dir",
-            Takes::Text("path"),
+            ValueKind::Text("path"),
             "With -helper: directory for the programs of network plugins. If it is set, pods of the mesh start only when the \
              proxy serves them.",
         ),
         Flag::new(
             "cni-net-dir",
-            Takes::Text("path"),
+            ValueKind::Text("path"),
             "With -cni-bin-dir: directory with the configuration of network plugins.",
         ),
         Flag::new(
             "cni-socket",
-            Takes::Text("path"),
+            ValueKind::Text("path"),
             "With -cni-bin-dir: socket for requests of the network plugin. Defaults to /run/concord-mesh/plugin.sock.",
         ),
-        Flag::new("helper", Takes::Bool, "Run the helper. It needs root and the process IDs of the node."),
-        Flag::new("log-json", Takes::Bool, "Log in JSON format."),
-        Flag::new("log-level", Takes::Text("string"), "Log level. Defaults to INFO."),
+        Flag::new("helper", ValueKind::Bool, "Run the helper. It needs root and the process IDs of the node."),
+        Flag::new("log-json", ValueKind::Bool, "Log in JSON format."),
+        Flag::new("log-level", ValueKind::Text("string"), "Log level. Defaults to INFO."),
         Flag::new(
             "login-method",
-            Takes::Text("string"),
+            ValueKind::Text("string"),
             "Auth method with which the proxy gets its token. Needs -bearer-token-file.",
         ),
-        Flag::new("metrics-addr", Takes::Text("address"), "Address that answers HTTP requests for metrics."),
-        Flag::new("node", Takes::Text("string"), "Name of the Kubernetes node."),
+        Flag::new("metrics-addr", ValueKind::Text("address"), "Address that answers HTTP requests for metrics."),
+        Flag::new("node", ValueKind::Text("string"), "Name of the Kubernetes node."),
         Flag::new(
             "node-address",
-            Takes::Text("address"),
+            ValueKind::Text("address"),
             "With -helper: address of the node, which its kubelet uses for probes. If it is set, connections from outside of \
              the mesh are counted.",
         ),
         Flag::new(
             "refuse-plaintext",
-            Takes::Bool,
+            ValueKind::Bool,
             "With -node-address: refuse connections from outside of the mesh, except those from the node.",
         ),
         Flag::new(
             "socket",
-            Takes::Text("path"),
+            ValueKind::Text("path"),
             "Socket between the proxy and its helper. Defaults to /run/concord/helper.sock.",
         ),
     ],

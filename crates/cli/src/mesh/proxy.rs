@@ -6,7 +6,7 @@ use client::Client;
 use nix::sys::resource::Resource::RLIMIT_NOFILE;
 use nix::sys::resource::{getrlimit, setrlimit};
 use proxy::registration::{SelfRegistration, settings_of, sidecar_of};
-use proxy::{Inbound, Settings, Upstream, UpstreamKind};
+use proxy::{Inbound, ProxyConfig, Upstream, UpstreamKind};
 use telemetry::log;
 use telemetry::profile::heap;
 use tokio::signal::unix::{SignalKind, signal};
@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::gateway;
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::agent;
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 
 /// Most threads that copy bytes.
 const WORKERS_MAX: usize = 4;
@@ -37,24 +37,32 @@ pub const COMMAND: Command = Command {
     flags: &[
         gateway::ADDRESS,
         gateway::DEREGISTER,
-        Flag::new("gateway", Takes::Text("string"), "Run as a gateway. The only kind is \"mesh\"; others need Envoy."),
-        Flag::new("listen", Takes::Text("string"), "Address for connections of other proxies. Needs -service-addr."),
-        Flag::new("log-json", Takes::Bool, "Log in JSON format."),
-        Flag::new("log-level", Takes::Text("string"), "Log level. Defaults to INFO."),
-        Flag::new("pprof-addr", Takes::Text("string"), "Accepted for compatibility. Profiles are taken of agents."),
-        Flag::new("proxy-id", Takes::Text("string"), "ID of the proxy's registration. Also CONNECT_PROXY_ID."),
-        Flag::new("register", Takes::Bool, "Register the proxy with the agent. Needs -listen or -gateway."),
-        Flag::new("register-id", Takes::Text("string"), "Suffix for the ID of that registration."),
-        Flag::new("service", Takes::Text("string"), "Name of the service that the proxy represents."),
-        Flag::new("service-addr", Takes::Text("string"), "Address of the local service."),
+        Flag::new(
+            "gateway",
+            ValueKind::Text("string"),
+            "Run as a gateway. The only kind is \"mesh\"; others need Envoy.",
+        ),
+        Flag::new(
+            "listen",
+            ValueKind::Text("string"),
+            "Address for connections of other proxies. Needs -service-addr.",
+        ),
+        Flag::new("log-json", ValueKind::Bool, "Log in JSON format."),
+        Flag::new("log-level", ValueKind::Text("string"), "Log level. Defaults to INFO."),
+        Flag::new("pprof-addr", ValueKind::Text("string"), "Accepted for compatibility. Profiles are taken of agents."),
+        Flag::new("proxy-id", ValueKind::Text("string"), "ID of the proxy's registration. Also CONNECT_PROXY_ID."),
+        Flag::new("register", ValueKind::Bool, "Register the proxy with the agent. Needs -listen or -gateway."),
+        Flag::new("register-id", ValueKind::Text("string"), "Suffix for the ID of that registration."),
+        Flag::new("service", ValueKind::Text("string"), "Name of the service that the proxy represents."),
+        Flag::new("service-addr", ValueKind::Text("string"), "Address of the local service."),
         Flag::new(
             "sidecar-for",
-            Takes::Text("string"),
+            ValueKind::Text("string"),
             "ID of the service instance whose sidecar this proxy is. Also CONNECT_SIDECAR_FOR.",
         ),
         Flag::new(
             "upstream",
-            Takes::Text("value"),
+            ValueKind::Text("value"),
             "Service to reach, as name:port or name:address:port. May be repeated.",
         ),
         gateway::WAN_ADDRESS,
@@ -73,7 +81,7 @@ enum Source {
     /// The registration of a mesh gateway.
     MeshGateway,
     /// The flags.
-    Flags(Settings),
+    Flags(ProxyConfig),
 }
 
 fn run(parsed: &Parsed) -> Outcome {
@@ -87,7 +95,7 @@ fn run(parsed: &Parsed) -> Outcome {
 pub(super) fn start(parsed: &Parsed, run: impl AsyncFnOnce(CancellationToken) -> Result<(), String>) -> Outcome {
     heap::exclude_this_thread();
     let level = parsed.text("log-level").unwrap_or("INFO").to_owned();
-    log::start(log::Settings { level, json: parsed.is_set("log-json"), ..log::Settings::default() })
+    log::start(log::LogSettings { level, json: parsed.is_set("log-json"), ..log::LogSettings::default() })
         .map_err(|error| Failure::new(format!("{error:#}")))?;
     // Each connection needs two descriptors, and the usual soft limit is 1,024.
     if let Err(error) = getrlimit(RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(RLIMIT_NOFILE, hard, hard)) {
@@ -150,7 +158,7 @@ fn registration(parsed: &Parsed, client: &Client, source: &Source) -> Result<Opt
     if !parsed.is_set("register") || *source == Source::MeshGateway {
         return Ok(None);
     }
-    let Source::Flags(Settings { service, inbound: Some(inbound), .. }) = source else {
+    let Source::Flags(ProxyConfig { service, inbound: Some(inbound), .. }) = source else {
         return Err(Failure::new("-register needs -service, -listen and -service-addr"));
     };
     let (host, port) = inbound.listen.rsplit_once(':').unwrap_or(("", &inbound.listen));
@@ -194,7 +202,7 @@ fn source(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<
     if inbound.is_none() && upstreams.is_empty() {
         return Err("the proxy has nothing to do: give -upstream, or -listen with -service-addr".to_owned());
     }
-    Ok(Source::Flags(Settings { service, inbound, upstreams, ..Settings::default() }))
+    Ok(Source::Flags(ProxyConfig { service, inbound, upstreams, ..ProxyConfig::default() }))
 }
 
 /// Adds a host to `:port`.
@@ -238,8 +246,8 @@ mod tests {
             ("upstream", "near.query:127.0.0.2:9000"),
         ];
         let Ok(Source::Flags(settings)) = read(&flags) else { panic!("settings") };
-        let shown: Vec<String> = settings.listeners().iter().map(ToString::to_string).collect();
-        assert_eq!(shown, ["0.0.0.0:8443 => 127.0.0.1:80", "127.0.0.1:8181 => db", "127.0.0.2:9000 => near"]);
+        let rendered: Vec<String> = settings.listeners().iter().map(ToString::to_string).collect();
+        assert_eq!(rendered, ["0.0.0.0:8443 => 127.0.0.1:80", "127.0.0.1:8181 => db", "127.0.0.2:9000 => near"]);
         assert_eq!(settings.upstreams[1].kind, UpstreamKind::PreparedQuery);
         assert_eq!(read(&[("sidecar-for", "web1")]), Ok(Source::SidecarOf("web1".to_owned())));
         assert_eq!(read(&[("proxy-id", "p")]), Ok(Source::Registration("p".to_owned())));

@@ -5,7 +5,7 @@ use model::Json;
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::table;
 
 /// The row of the group.
@@ -23,7 +23,7 @@ pub const PROXY: Command = Command {
     about: "Lists the Envoy proxies that get their configuration from this agent, with the parts that they \
             rejected.\n\nShow the configuration of a proxy in Envoy's format:\n\n    $ consul troubleshoot proxy -proxy-id \
             web-sidecar-proxy",
-    flags: &[Flag::new("proxy-id", Takes::Text("string"), "ID of a proxy whose configuration is shown.")],
+    flags: &[Flag::new("proxy-id", ValueKind::Text("string"), "ID of a proxy whose configuration is shown.")],
     shared: Shared::Http,
     run: Run::Once(run),
 };
@@ -81,10 +81,10 @@ mod tests {
             {"ProxyID": "web-proxy", "Service": "web", "EnvoyVersion": "1.40.2", "Rejected": [part]},
             {"ProxyID": "db-proxy", "Service": "db", "EnvoyVersion": "1.40.2", "Rejected": []},
         ]);
-        let shown = String::from_utf8(list(&proxies).out).unwrap();
-        let lines: Vec<Vec<&str>> = shown.lines().map(|line| line.split_whitespace().collect()).collect();
+        let rendered = String::from_utf8(list(&proxies).out).unwrap();
+        let lines: Vec<Vec<&str>> = rendered.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(lines[1], ["web-proxy", "web", "1.40.2", "1"]);
-        assert!(shown.ends_with("web-proxy rejected the listener \"public\": no such filter\n"), "{shown}");
+        assert!(rendered.ends_with("web-proxy rejected the listener \"public\": no such filter\n"), "{rendered}");
         assert_eq!(list(&json!([])), Report::line("No Envoy proxy is connected to this agent"));
     }
 }

@@ -4,7 +4,7 @@ use model::{AutopilotConfig, AutopilotState, format_duration, parse_duration};
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::pretty_json;
 
 /// The row of the group.
@@ -18,7 +18,7 @@ pub const COMMAND: Command = Command {
     run: Run::Group,
 };
 
-const FORMAT: Flag = Flag::new("format", Takes::Text("pretty|json"), "Output format.");
+const FORMAT: Flag = Flag::new("format", ValueKind::Text("pretty|json"), "Output format.");
 
 /// The row of `get-config`.
 pub const GET_CONFIG: Command = Command {
@@ -40,30 +40,34 @@ pub const SET_CONFIG: Command = Command {
     flags: &[
         Flag::new(
             "cleanup-dead-servers",
-            Takes::Text("true|false"),
+            ValueKind::Text("true|false"),
             "Remove failed servers from the Raft configuration.",
         ),
         Flag::new(
             "disable-upgrade-migration",
-            Takes::Text("true|false"),
+            ValueKind::Text("true|false"),
             "Accepted for compatibility. There are no upgrade migrations.",
         ),
         Flag::new(
             "last-contact-threshold",
-            Takes::Text("200ms"),
+            ValueKind::Text("200ms"),
             "Time without contact to the leader after which a server is unhealthy.",
         ),
-        Flag::new("max-trailing-logs", Takes::Uint, "Number of log entries by which a healthy server can be behind."),
-        Flag::new("min-quorum", Takes::Uint, "Minimum number of voters to keep."),
-        Flag::new("redundancy-zone-tag", Takes::Text("value"), "Node metadata key with the zone of a server."),
+        Flag::new(
+            "max-trailing-logs",
+            ValueKind::Uint,
+            "Number of log entries by which a healthy server can be behind.",
+        ),
+        Flag::new("min-quorum", ValueKind::Uint, "Minimum number of voters to keep."),
+        Flag::new("redundancy-zone-tag", ValueKind::Text("value"), "Node metadata key with the zone of a server."),
         Flag::new(
             "server-stabilization-time",
-            Takes::Text("10s"),
+            ValueKind::Text("10s"),
             "Time for which a new server must be healthy before it can vote.",
         ),
         Flag::new(
             "upgrade-version-tag",
-            Takes::Text("value"),
+            ValueKind::Text("value"),
             "Accepted for compatibility. There are no upgrade migrations.",
         ),
     ],
@@ -134,7 +138,7 @@ fn set_config(parsed: &Parsed) -> Outcome {
 }
 
 fn changed(mut config: AutopilotConfig, parsed: &Parsed) -> Result<AutopilotConfig, String> {
-    let truth = |name: &str, old: bool| match parsed.text(name) {
+    let boolean = |name: &str, old: bool| match parsed.text(name) {
         None => Ok(old),
         Some(text) => config::parse_bool(text).ok_or_else(|| format!("invalid value {text:?} for flag -{name}")),
     };
@@ -142,8 +146,8 @@ fn changed(mut config: AutopilotConfig, parsed: &Parsed) -> Result<AutopilotConf
         None => Ok(old),
         Some(text) => parse_duration(text).map_err(|error| format!("invalid value {text:?} for flag -{name}: {error}")),
     };
-    config.cleanup_dead_servers = truth("cleanup-dead-servers", config.cleanup_dead_servers)?;
-    config.disable_upgrade_migration = truth("disable-upgrade-migration", config.disable_upgrade_migration)?;
+    config.cleanup_dead_servers = boolean("cleanup-dead-servers", config.cleanup_dead_servers)?;
+    config.disable_upgrade_migration = boolean("disable-upgrade-migration", config.disable_upgrade_migration)?;
     config.last_contact_threshold = duration("last-contact-threshold", config.last_contact_threshold)?;
     config.server_stabilization_time = duration("server-stabilization-time", config.server_stabilization_time)?;
     config.max_trailing_logs = parsed.uint("max-trailing-logs").unwrap_or(config.max_trailing_logs);

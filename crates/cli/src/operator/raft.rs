@@ -5,7 +5,7 @@ use model::RaftServer;
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::table;
 
 /// The row of the group.
@@ -38,8 +38,8 @@ pub const REMOVE_PEER: Command = Command {
     about: "Removes a server that is permanently gone and unknown to gossip. Prefer `consul leave` on the \
             server, or `consul force-leave`.",
     flags: &[
-        Flag::new("address", Takes::Text("string"), "RPC address of the server, as host:8300."),
-        Flag::new("id", Takes::Text("string"), "UUID of the server."),
+        Flag::new("address", ValueKind::Text("string"), "RPC address of the server, as host:8300."),
+        Flag::new("id", ValueKind::Text("string"), "UUID of the server."),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(remove_peer),
@@ -51,7 +51,7 @@ pub const TRANSFER_LEADER: Command = Command {
     synopsis: "Transfer raft leadership to another node",
     usage: "[options]",
     about: "Transfers leadership to the server given by -id, or to the most suitable one.",
-    flags: &[Flag::new("id", Takes::Text("string"), "UUID of the new leader.")],
+    flags: &[Flag::new("id", ValueKind::Text("string"), "UUID of the new leader.")],
     shared: Shared::HttpAndServer,
     run: Run::Once(transfer_leader),
 };

@@ -8,7 +8,7 @@ use raft::recover::{Recovery, RecoveryPeer, recover};
 use uuid::Uuid;
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -20,15 +20,15 @@ pub const COMMAND: Command = Command {
             run this command on each of them with the same -peer list, then start them. Without -yes, it only \
             shows the changes.",
     flags: &[
-        Flag::new("data-dir", Takes::Text("path"), "Data directory of the server."),
+        Flag::new("data-dir", ValueKind::Text("path"), "Data directory of the server."),
         Flag::new(
             "peer",
-            Takes::Text("id@ip:port"),
+            ValueKind::Text("id@ip:port"),
             "Server of the new configuration, as ID@IP:PORT, with /nonvoter at the end for a server without a vote.\n \
             May be repeated.",
         ),
-        Flag::new("dry-run", Takes::Bool, "Only show the changes (default)."),
-        Flag::new("yes", Takes::Bool, "Apply the changes."),
+        Flag::new("dry-run", ValueKind::Bool, "Only show the changes (default)."),
+        Flag::new("yes", ValueKind::Bool, "Apply the changes."),
     ],
     shared: Shared::None,
     run: Run::Once(run),
@@ -37,12 +37,12 @@ pub const COMMAND: Command = Command {
 fn run(parsed: &Parsed) -> Outcome {
     let failed = |error: &dyn std::fmt::Display| Failure::new(format!("Error recovering: {error}"));
     let Some(data_dir) = parsed.text("data-dir").map(Path::new) else {
-        return Err(Failure::misuse("Error recovering: -data-dir is required"));
+        return Err(Failure::usage_error("Error recovering: -data-dir is required"));
     };
     let is_dry = parsed.is_set("dry-run") || !parsed.is_set("yes");
     let peers: Vec<RecoveryPeer> = parsed.values("peer").map(peer).collect::<Result<_, _>>().map_err(Failure::new)?;
     if peers.is_empty() {
-        return Err(Failure::misuse(
+        return Err(Failure::usage_error(
             "Error recovering: name each server of the new configuration with -peer=id@ip:port",
         ));
     }

@@ -6,7 +6,7 @@ use model::ServiceUsage;
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::table;
 
 /// The row of the group.
@@ -27,9 +27,9 @@ pub const INSTANCES: Command = Command {
     usage: "[options]",
     about: "Prints the number of registered services and service instances per datacenter.",
     flags: &[
-        Flag::new("all-datacenters", Takes::Bool, "Show the usage of all known datacenters."),
-        Flag::new("billable", Takes::Bool, "Show only billable service instances."),
-        Flag::new("connect", Takes::Bool, "Show only Connect service instances."),
+        Flag::new("all-datacenters", ValueKind::Bool, "Show the usage of all known datacenters."),
+        Flag::new("billable", ValueKind::Bool, "Show only billable service instances."),
+        Flag::new("connect", ValueKind::Bool, "Show only Connect service instances."),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(instances),

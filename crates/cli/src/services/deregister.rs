@@ -2,7 +2,7 @@
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -10,7 +10,7 @@ pub const COMMAND: Command = Command {
     synopsis: "Deregister services with the local agent",
     usage: "[options] [FILE...]",
     about: "Deregisters services from the agent: those defined in files, or the one given by -id.",
-    flags: &[Flag::new("id", Takes::Text("string"), "ID of the instance.")],
+    flags: &[Flag::new("id", ValueKind::Text("string"), "ID of the instance.")],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
 };

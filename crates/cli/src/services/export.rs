@@ -6,15 +6,15 @@ use serde_json::json;
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::{pretty_json, table};
 
 /// Path of the entry that names the exported services.
 const ENTRY: [&str; 3] = ["config", "exported-services", "default"];
 
 const LIST_FLAGS: &[Flag] = &[
-    Flag::new("format", Takes::Text("string"), "Output format: pretty (default) or json."),
-    Flag::new("filter", Takes::Text("string"), "Filter expression for services."),
+    Flag::new("format", ValueKind::Text("string"), "Output format: pretty (default) or json."),
+    Flag::new("filter", ValueKind::Text("string"), "Filter expression for services."),
 ];
 
 /// The row of `export`.
@@ -25,10 +25,10 @@ pub const EXPORT: Command = Command {
     about: "Allows peered clusters to use a service. It changes the exported-services config entry and can be \
             repeated.",
     flags: &[
-        Flag::new("name", Takes::Text("string"), "Name of the service. Required."),
+        Flag::new("name", ValueKind::Text("string"), "Name of the service. Required."),
         Flag::new(
             "consumer-peers",
-            Takes::Text("string"),
+            ValueKind::Text("string"),
             "Peered clusters that can use the service, separated by commas. Required.",
         ),
     ],

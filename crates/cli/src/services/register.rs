@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::with_agent;
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::pairs;
 
 /// The row.
@@ -15,14 +15,14 @@ pub const COMMAND: Command = Command {
     usage: "[options] [FILE...]",
     about: "Registers services with the agent: those defined in configuration files, or one described by flags.",
     flags: &[
-        Flag::new("address", Takes::Text("string"), "Address of the instance. Defaults to the agent's address."),
-        Flag::new("id", Takes::Text("string"), "ID of the instance. Defaults to the name."),
-        Flag::new("kind", Takes::Text("string"), "Kind of the service, such as connect-proxy."),
-        Flag::new("meta", Takes::Text("key=value"), "Metadata of the instance. May be repeated."),
-        Flag::new("name", Takes::Text("string"), "Name of the service."),
-        Flag::new("port", Takes::Int, "Port of the instance."),
-        Flag::new("tag", Takes::Text("string"), "Tag of the instance. May be repeated."),
-        Flag::new("tagged-address", Takes::Text("lan=ip:port"), "Tagged address. May be repeated."),
+        Flag::new("address", ValueKind::Text("string"), "Address of the instance. Defaults to the agent's address."),
+        Flag::new("id", ValueKind::Text("string"), "ID of the instance. Defaults to the name."),
+        Flag::new("kind", ValueKind::Text("string"), "Kind of the service, such as connect-proxy."),
+        Flag::new("meta", ValueKind::Text("key=value"), "Metadata of the instance. May be repeated."),
+        Flag::new("name", ValueKind::Text("string"), "Name of the service."),
+        Flag::new("port", ValueKind::Int, "Port of the instance."),
+        Flag::new("tag", ValueKind::Text("string"), "Tag of the instance. May be repeated."),
+        Flag::new("tagged-address", ValueKind::Text("lan=ip:port"), "Tagged address. May be repeated."),
     ],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),

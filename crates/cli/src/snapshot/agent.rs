@@ -82,12 +82,12 @@ impl Worker<'_> {
                     self.work_in_turn(&contender, &mut stop).await;
                     // Whoever waits need not wait for the session to expire.
                     match timeout(RELEASE_TIMEOUT, contender.release()).await {
-                        Ok(Ok(())) => say("Released the lock"),
-                        Ok(Err(error)) => say(&format!("Cannot release the lock: {error}")),
-                        Err(_) => say("Cannot release the lock: no answer"),
+                        Ok(Ok(())) => log_line("Released the lock"),
+                        Ok(Err(error)) => log_line(&format!("Cannot release the lock: {error}")),
+                        Err(_) => log_line("Cannot release the lock: no answer"),
                     }
                 }
-                Err(error) => say(&format!("Cannot begin a session: {error}")),
+                Err(error) => log_line(&format!("Cannot begin a session: {error}")),
             }
             tokio::select! {
                 () = sleep(LOCK_RETRY) => {}
@@ -97,19 +97,19 @@ impl Worker<'_> {
     }
 
     async fn work_in_turn(&self, contender: &Contender, stop: &mut Stop) {
-        say("Waiting to obtain leadership...");
+        log_line("Waiting to obtain leadership...");
         let acquired = tokio::select! {
             acquired = contender.acquire() => acquired,
             _ = stop.wait_for(|stop| *stop) => return,
         };
         if let Err(error) = acquired {
-            say(&format!("Cannot get the lock: {error}"));
+            log_line(&format!("Cannot get the lock: {error}"));
             return;
         }
-        say("Obtained leadership");
+        log_line("Obtained leadership");
         tokio::select! {
             () = self.save_at_intervals() => {}
-            () = contender.lost() => say("Lost leadership, stopped taking snapshots"),
+            () = contender.lost() => log_line("Lost leadership, stopped taking snapshots"),
             _ = stop.wait_for(|stop| *stop) => {}
         }
     }
@@ -120,8 +120,8 @@ impl Worker<'_> {
         loop {
             ticks.tick().await;
             match self.save().await {
-                Ok(text) => say(&text),
-                Err(error) => say(&format!("Snapshot failed: {error}")),
+                Ok(text) => log_line(&text),
+                Err(error) => log_line(&format!("Snapshot failed: {error}")),
             }
         }
     }
@@ -133,12 +133,12 @@ impl Worker<'_> {
             let text = serde_json::to_string(&receipt).unwrap_or_default() + "\n";
             std::fs::write(path, text).map_err(|error| format!("Cannot write {}: {error}", path.display()))?;
         }
-        Ok(format!("Saved and verified snapshot {}", self.plan.store.shown(&receipt.name)))
+        Ok(format!("Saved and verified snapshot {}", self.plan.store.location(&receipt.name)))
     }
 }
 
 /// One line of what happens, with its time.
-fn say(text: &str) {
+fn log_line(text: &str) {
     use std::io::Write as _;
     let time = humantime::format_rfc3339_seconds(SystemTime::now());
     // Where nobody listens it need not be said.

@@ -109,8 +109,8 @@ async fn fetch_role(source: &Source) -> Result<Credentials, String> {
             let value =
                 http::HeaderValue::from_str(&token).map_err(|_| format!("the token {token_file} is unusable"))?;
             let headers = [(http::header::AUTHORIZATION, value)];
-            let answer = fetch::json(url, "", Credential::Headers(&headers), Sent::Nothing).await?;
-            let part = |name: &str| answer[name].as_str().unwrap_or_default().to_owned();
+            let response = fetch::json(url, "", Credential::Headers(&headers), Sent::Nothing).await?;
+            let part = |name: &str| response[name].as_str().unwrap_or_default().to_owned();
             complete(part("AccessKeyId"), part("SecretAccessKey"), part("Token"), url)
         }
     }

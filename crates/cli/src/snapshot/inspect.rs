@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::progress::size;
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::pretty_json;
 
 /// Parts of a key that `-kvdetails` groups by unless `-kvdepth` says otherwise.
@@ -29,10 +29,10 @@ pub const COMMAND: Command = Command {
             inspect a raw snapshot from the data directory of a Consul server, pass its state.bin; meta.json \
             must be in the same directory.",
     flags: &[
-        Flag::new("format", Takes::Text("pretty|json"), "Output format."),
-        Flag::new("kvdepth", Takes::Uint, "Number of key segments by which -kvdetails groups. Defaults to 2."),
-        Flag::new("kvdetails", Takes::Bool, "Show the size of the data under each key prefix."),
-        Flag::new("kvfilter", Takes::Text("string"), "Key prefix for -kvdetails."),
+        Flag::new("format", ValueKind::Text("pretty|json"), "Output format."),
+        Flag::new("kvdepth", ValueKind::Uint, "Number of key segments by which -kvdetails groups. Defaults to 2."),
+        Flag::new("kvdetails", ValueKind::Bool, "Show the size of the data under each key prefix."),
+        Flag::new("kvfilter", ValueKind::Text("string"), "Key prefix for -kvdetails."),
     ],
     shared: Shared::None,
     run: Run::Once(run),
@@ -83,8 +83,8 @@ fn key_rows(state: &state::Snapshot, depth: u64, filter: &str) -> Vec<Row> {
         let key = entry.key.to_text();
         let parts: Vec<&str> =
             key.splitn(usize::try_from(depth).unwrap_or(usize::MAX).saturating_add(1), '/').collect();
-        let kept = parts.len().min(usize::try_from(depth).unwrap_or(usize::MAX));
-        let row = found.entry(parts[..kept].join("/")).or_default();
+        let retained = parts.len().min(usize::try_from(depth).unwrap_or(usize::MAX));
+        let row = found.entry(parts[..retained].join("/")).or_default();
         row.0 += 1;
         row.1 += (entry.key.len() + entry.value.0.len()) as u64;
     }
@@ -157,13 +157,13 @@ mod tests {
 
     #[test]
     fn raw_snapshots_are_read_with_the_file_beside_them() {
-        let folder = tempfile::tempdir().unwrap();
-        let raw = folder.path().join(RAW);
+        let dir = tempfile::tempdir().unwrap();
+        let raw = dir.path().join(RAW);
         std::fs::write(&raw, include_bytes!("../../../../fuzz/corpus/snapshot/consul")).unwrap();
         let error = open(&raw).err().unwrap();
         assert!(format!("{error:?}").contains("meta.json"), "{error:?}");
         let meta = json!({"Version": 1, "ID": "2-15-1", "Index": 15, "Term": 2, "Size": 100, "CRC": "x"});
-        std::fs::write(folder.path().join("meta.json"), meta.to_string()).unwrap();
+        std::fs::write(dir.path().join("meta.json"), meta.to_string()).unwrap();
         let opened = open(&raw).unwrap();
         assert!(pretty(&opened, None).contains(&"Index        15".to_owned()));
         assert!(!kind_rows(&opened).is_empty());

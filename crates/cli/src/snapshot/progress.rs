@@ -9,7 +9,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Counts bytes.
 pub struct Progress {
     verb: &'static str,
-    is_shown: bool,
+    is_visible: bool,
     bytes: u64,
     total: Option<u64>,
     next: Instant,
@@ -18,14 +18,14 @@ pub struct Progress {
 impl Progress {
     /// Begins; `total` when it is known.
     pub fn new(verb: &'static str, total: Option<u64>) -> Self {
-        let is_shown = std::io::stderr().is_terminal();
-        Self { verb, is_shown, bytes: 0, total, next: Instant::now() + INTERVAL }
+        let is_visible = std::io::stderr().is_terminal();
+        Self { verb, is_visible, bytes: 0, total, next: Instant::now() + INTERVAL }
     }
 
     /// Notes bytes that were moved.
     pub fn add(&mut self, bytes: usize) {
         self.bytes += bytes as u64;
-        if !self.is_shown || Instant::now() < self.next {
+        if !self.is_visible || Instant::now() < self.next {
             return;
         }
         self.next = Instant::now() + INTERVAL;

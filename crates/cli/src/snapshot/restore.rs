@@ -32,8 +32,7 @@ pub const COMMAND: Command = Command {
 fn run(parsed: &Parsed) -> Outcome {
     let name = super::file(parsed)?;
     let source = source(parsed, |name| std::env::var(name).ok()).map_err(Failure::new)?;
-    let fetched =
-        source.as_ref().map(|(_, folder)| Scratch(folder.join(format!("restored.{:08x}", rand::random::<u32>()))));
+    let fetched = source.as_ref().map(|(_, dir)| Scratch(dir.join(format!("restored.{:08x}", rand::random::<u32>()))));
     with_agent(parsed, async |client| {
         let mut path = Path::new(name);
         if let (Some((bucket, _)), Some(file)) = (&source, &fetched) {

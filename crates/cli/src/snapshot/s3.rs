@@ -31,7 +31,7 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Pauses before the tries after the first.
 const PAUSES: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(9)];
 /// Largest answer that is read, bytes; a list has a thousand names at most.
-const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
+const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Lists that are followed at most, of a thousand names each.
 const LISTS_MAX: usize = 1000;
 /// Largest object that can be put at once, bytes; Amazon's limit.
@@ -71,7 +71,7 @@ pub struct Bucket {
 }
 
 /// Why a request failed.
-struct Failed {
+struct S3Error {
     text: String,
     is_passing: bool,
 }
@@ -104,7 +104,7 @@ impl Bucket {
     }
 
     /// Returns the location for messages.
-    pub fn shown(&self) -> String {
+    pub fn location(&self) -> String {
         format!("s3://{}/{}", self.settings.bucket, self.settings.prefix)
     }
 
@@ -140,13 +140,13 @@ impl Bucket {
         let sum = sum_of(b"");
         let call = Call { method: Method::GET, key: &self.key(name), query: &[], sum: &sum, length: None };
         self.retry(&call, UPLOAD_TIMEOUT, async || {
-            let writing = |error: std::io::Error| Failed {
+            let writing = |error: std::io::Error| S3Error {
                 text: format!("cannot write {}: {error}", file.display()),
                 is_passing: false,
             };
             let (head, mut body, _driver) = self.open(&call, empty()).await?;
             if head.status != StatusCode::OK {
-                return answer(head.status, body).await.map(drop);
+                return read_body(head.status, body).await.map(drop);
             }
             let mut target = tokio::fs::File::create(file).await.map_err(writing)?;
             while let Some(frame) = body.frame().await {
@@ -174,8 +174,8 @@ impl Bucket {
             }
             query.sort_unstable();
             let call = Call { method: Method::GET, key: "", query: &query, sum: &sum_of(b""), length: None };
-            let answer = self.send(&call, async || Ok(empty()), TIMEOUT).await?;
-            let text = String::from_utf8_lossy(&answer);
+            let response = self.send(&call, async || Ok(empty()), TIMEOUT).await?;
+            let text = String::from_utf8_lossy(&response);
             let own = |key: String| Some(key.strip_prefix(&self.settings.prefix)?.to_owned());
             names.extend(elements(&text, "Key").filter_map(own));
             match elements(&text, "NextContinuationToken").next() {
@@ -183,7 +183,7 @@ impl Bucket {
                 _ => return Ok(names),
             }
         }
-        Err(format!("{} holds too many objects to list; use a prefix of its own", self.shown()))
+        Err(format!("{} holds too many objects to list; use a prefix of its own", self.location()))
     }
 
     /// Removes what is stored under a name.
@@ -208,9 +208,9 @@ impl Bucket {
         limit: Duration,
     ) -> Result<Bytes, String> {
         self.retry(call, limit, async || {
-            let body = body().await.map_err(|text| Failed { text, is_passing: false })?;
+            let body = body().await.map_err(|text| S3Error { text, is_passing: false })?;
             let (head, body, _driver) = self.open(call, body).await?;
-            answer(head.status, body).await
+            read_body(head.status, body).await
         })
         .await
     }
@@ -220,37 +220,37 @@ impl Bucket {
         &self,
         call: &Call<'_>,
         limit: Duration,
-        attempt: impl AsyncFn() -> Result<T, Failed>,
+        attempt: impl AsyncFn() -> Result<T, S3Error>,
     ) -> Result<T, String> {
         let mut pauses = PAUSES.iter();
         loop {
             let tried = tokio::time::timeout(limit, attempt());
             let late = || Err(passing(format!("no answer within {} s", limit.as_secs())));
-            let Failed { text, is_passing } = match tried.await.unwrap_or_else(|_| late()) {
+            let S3Error { text, is_passing } = match tried.await.unwrap_or_else(|_| late()) {
                 Ok(done) => return Ok(done),
                 Err(failed) => failed,
             };
             let Some(pause) = pauses.next().filter(|_| is_passing) else {
                 let tries = if is_passing { format!(" ({} tries)", PAUSES.len() + 1) } else { String::new() };
-                return Err(format!("{} {}{}: {text}{tries}", call.method, self.shown(), call.key));
+                return Err(format!("{} {}{}: {text}{tries}", call.method, self.location(), call.key));
             };
             tokio::time::sleep(*pause).await;
         }
     }
 
     /// Sends a request once; the answer's body is still to come, over a connection that ends with the last value.
-    async fn open(&self, call: &Call<'_>, body: Body) -> Result<(Parts, Incoming, AbortOnDropHandle<()>), Failed> {
+    async fn open(&self, call: &Call<'_>, body: Body) -> Result<(Parts, Incoming, AbortOnDropHandle<()>), S3Error> {
         let choice = TlsChoice { server_name: String::new(), skip_verify: false };
         let tls = self.is_tls.then_some(&choice);
         let (stream, proxy) = self.tls.connect_http(&self.host, self.port, tls).await.map_err(passing)?;
-        let shaken = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = shaken.map_err(|error| passing(error.to_string()))?;
+        let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
+        let (mut sender, connection) = handshake.map_err(|error| passing(error.to_string()))?;
         let driver = AbortOnDropHandle::new(tokio::spawn(async move {
             // What is wrong with the connection is told by the request.
             let _ = connection.await;
         }));
         let credentials = self.credentials.get().await.map_err(passing)?;
-        let mut request = self.build(call, body, &credentials).map_err(|text| Failed { text, is_passing: false })?;
+        let mut request = self.build(call, body, &credentials).map_err(|text| S3Error { text, is_passing: false })?;
         if let Some(proxy) = proxy {
             proxy.address(&mut request);
         }
@@ -293,22 +293,22 @@ impl Bucket {
 }
 
 /// A failure that may be gone with the next try.
-fn passing(text: String) -> Failed {
-    Failed { text, is_passing: true }
+fn passing(text: String) -> S3Error {
+    S3Error { text, is_passing: true }
 }
 
 /// The whole answer, or what the store complains about.
-async fn answer(status: StatusCode, body: Incoming) -> Result<Bytes, Failed> {
-    let answer = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-    let answer = answer.map_err(|error| passing(error.to_string()))?.to_bytes();
+async fn read_body(status: StatusCode, body: Incoming) -> Result<Bytes, S3Error> {
+    let response = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
+    let response = response.map_err(|error| passing(error.to_string()))?.to_bytes();
     if matches!(status, StatusCode::OK | StatusCode::NO_CONTENT) {
-        return Ok(answer);
+        return Ok(response);
     }
-    let xml = String::from_utf8_lossy(&answer);
+    let xml = String::from_utf8_lossy(&response);
     let part = |name| elements(&xml, name).next().unwrap_or_default();
     let text = format!("{status}: {} {}", part("Code"), part("Message")).trim_end().to_owned();
     let is_passing = status.is_server_error() || matches!(status.as_u16(), 408 | 429);
-    Err(Failed { text, is_passing })
+    Err(S3Error { text, is_passing })
 }
 
 /// One request before it is signed.

@@ -9,7 +9,7 @@ use client::{Client, QueryOptions, SaveError, os_error_text};
 use super::progress::Progress;
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -20,7 +20,7 @@ pub const COMMAND: Command = Command {
             verified. With -stale, any server can create the snapshot, even without a leader.",
     flags: &[Flag::new(
         "append-filename",
-        Takes::Text("string"),
+        ValueKind::Text("string"),
         "Values to add to the file name, separated by commas: version, dc, node, status.",
     )],
     shared: Shared::HttpAndServer,
@@ -108,7 +108,7 @@ async fn save_to(client: &Client, options: &QueryOptions, unverified: &Path, pat
     archive::read_meta(BufReader::new(written)).map_err(|error| format!("Error verifying snapshot file: {error}"))?;
     let renaming = |error: std::io::Error| format!("Error renaming snapshot file: {}", os_error_text(&error));
     fs::rename(unverified, path).map_err(renaming)?;
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(renaming)?;
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(renaming)?;
     Ok(index)
 }

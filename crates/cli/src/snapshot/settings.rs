@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::credentials::Source;
 use super::s3::{Bucket, BucketSettings};
 use super::store::Store;
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(3600);
 const RETAIN_DEFAULT: u64 = 30;
@@ -20,49 +20,55 @@ const PREFIX_DEFAULT: &str = "consul-snapshot";
 const REGION_DEFAULT: &str = "us-east-1";
 
 const KEY_ID: Flag =
-    Flag::new("aws-access-key-id", Takes::Text("string"), "Access key ID for S3. Also AWS_ACCESS_KEY_ID.");
+    Flag::new("aws-access-key-id", ValueKind::Text("string"), "Access key ID for S3. Also AWS_ACCESS_KEY_ID.");
 const ENDPOINT: Flag =
-    Flag::new("aws-s3-endpoint", Takes::Text("url"), "URL of an S3-compatible store. Defaults to Amazon S3.");
-const KEY_PREFIX: Flag =
-    Flag::new("aws-s3-key-prefix", Takes::Text("string"), "Prefix of the object names. Defaults to consul-snapshot.");
+    Flag::new("aws-s3-endpoint", ValueKind::Text("url"), "URL of an S3-compatible store. Defaults to Amazon S3.");
+const KEY_PREFIX: Flag = Flag::new(
+    "aws-s3-key-prefix",
+    ValueKind::Text("string"),
+    "Prefix of the object names. Defaults to consul-snapshot.",
+);
 const REGION: Flag =
-    Flag::new("aws-s3-region", Takes::Text("string"), "AWS region. Also AWS_REGION. Defaults to us-east-1.");
+    Flag::new("aws-s3-region", ValueKind::Text("string"), "AWS region. Also AWS_REGION. Defaults to us-east-1.");
 const STYLE: Flag = Flag::new(
     "aws-s3-style",
-    Takes::Text("path|host"),
+    ValueKind::Text("path|host"),
     "Position of the bucket name in the URL: path or host. Defaults to path with an endpoint, otherwise to host.",
 );
-const SECRET_KEY: Flag =
-    Flag::new("aws-secret-access-key", Takes::Text("string"), "Secret access key for S3. Also AWS_SECRET_ACCESS_KEY.");
-const SCRATCH: Flag = Flag::new("local-scratch-path", Takes::Text("path"), "Directory for temporary files.");
+const SECRET_KEY: Flag = Flag::new(
+    "aws-secret-access-key",
+    ValueKind::Text("string"),
+    "Secret access key for S3. Also AWS_SECRET_ACCESS_KEY.",
+);
+const SCRATCH: Flag = Flag::new("local-scratch-path", ValueKind::Text("path"), "Directory for temporary files.");
 
 /// The flags of the agent.
 pub const FLAGS: &[Flag] = &[
     KEY_ID,
-    Flag::new("aws-s3-bucket", Takes::Text("string"), "Name of the bucket."),
+    Flag::new("aws-s3-bucket", ValueKind::Text("string"), "Name of the bucket."),
     ENDPOINT,
     KEY_PREFIX,
     REGION,
-    Flag::new("aws-s3-server-side-encryption", Takes::Bool, "Enable server-side encryption."),
+    Flag::new("aws-s3-server-side-encryption", ValueKind::Bool, "Enable server-side encryption."),
     STYLE,
     SECRET_KEY,
-    Flag::new("config-file", Takes::Text("path"), "File with these settings, in JSON or HCL."),
-    Flag::new("interval", Takes::Text("1h"), "Interval between snapshots. 0 saves one snapshot and exits."),
-    Flag::new("local-path", Takes::Text("path"), "Directory for snapshots."),
+    Flag::new("config-file", ValueKind::Text("path"), "File with these settings, in JSON or HCL."),
+    Flag::new("interval", ValueKind::Text("1h"), "Interval between snapshots. 0 saves one snapshot and exits."),
+    Flag::new("local-path", ValueKind::Text("path"), "Directory for snapshots."),
     SCRATCH,
-    Flag::new("lock-key", Takes::Text("string"), "Key prefix of the lock. Defaults to consul-snapshot/lock."),
+    Flag::new("lock-key", ValueKind::Text("string"), "Key prefix of the lock. Defaults to consul-snapshot/lock."),
     Flag::new(
         "receipt",
-        Takes::Text("path"),
+        ValueKind::Text("path"),
         "File for the name, index, size and SHA-256 of the latest snapshot, as JSON.",
     ),
-    Flag::new("retain", Takes::Uint, "Number of snapshots to keep. Defaults to 30; 0 keeps all."),
+    Flag::new("retain", ValueKind::Uint, "Number of snapshots to keep. Defaults to 30; 0 keeps all."),
 ];
 
 /// The flags of `consul snapshot restore`.
 pub const SOURCE_FLAGS: &[Flag] = &[
     KEY_ID,
-    Flag::new("aws-s3-bucket", Takes::Text("string"), "Bucket that contains FILE, below the prefix."),
+    Flag::new("aws-s3-bucket", ValueKind::Text("string"), "Bucket that contains FILE, below the prefix."),
     ENDPOINT,
     KEY_PREFIX,
     REGION,
@@ -95,7 +101,7 @@ struct File {
 #[serde(default, deny_unknown_fields)]
 struct FileAgent {
     snapshot: FileSnapshot,
-    local_storage: FileFolder,
+    local_storage: FileDir,
     aws_storage: FileBucket,
 }
 
@@ -110,7 +116,7 @@ struct FileSnapshot {
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct FileFolder {
+struct FileDir {
     path: Option<String>,
 }
 
@@ -156,10 +162,10 @@ pub fn plan(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Resul
     };
     let scratch = text("local-scratch-path", snapshot.local_scratch_path);
     let scratch = scratch.map_or_else(std::env::temp_dir, PathBuf::from);
-    let folder = text("local-path", local_storage.path);
+    let dir = text("local-path", local_storage.path);
     let bucket = bucket(parsed, aws_storage, variable)?;
-    let store = match (folder, bucket) {
-        (Some(folder), None) => Store::Folder(PathBuf::from(folder)),
+    let store = match (dir, bucket) {
+        (Some(dir), None) => Store::Folder(PathBuf::from(dir)),
         (None, Some(settings)) => Store::Bucket(Box::new(Bucket::new(settings)?), scratch),
         (None, None) => return Err("Give -local-path or -aws-s3-bucket: where are snapshots to be kept?".to_owned()),
         (Some(_), Some(_)) => return Err("Give -local-path or -aws-s3-bucket, not both; run two agents".to_owned()),
@@ -254,8 +260,8 @@ mod tests {
 
     #[test]
     fn flags_come_before_the_file_and_that_before_the_environment() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("agent.hcl");
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("agent.hcl");
         let text = "snapshot_agent { snapshot { interval = \"10m\" retain = 5 }\n\
                     aws_storage { s3_bucket = \"b\" s3_region = \"r1\" access_key_id = \"file\" } }";
         std::fs::write(&path, text).expect("it is written");
@@ -265,10 +271,9 @@ mod tests {
         let plan = planned(&[("config-file", &path), ("retain", "7")], &variables).expect("a plan");
         assert_eq!((plan.interval, plan.retain, &*plan.lock), (Duration::from_secs(600), 7, LOCK_DEFAULT));
         let Store::Bucket(bucket, _) = plan.store else { panic!("it is a bucket") };
-        assert_eq!(bucket.shown(), "s3://b/consul-snapshot/");
-        std::fs::write(folder.path().join("bad.json"), r#"{"snapshot_agent": {"azure_storage": {}}}"#)
-            .expect("written");
-        let bad = folder.path().join("bad.json").display().to_string();
+        assert_eq!(bucket.location(), "s3://b/consul-snapshot/");
+        std::fs::write(dir.path().join("bad.json"), r#"{"snapshot_agent": {"azure_storage": {}}}"#).expect("written");
+        let bad = dir.path().join("bad.json").display().to_string();
         assert!(refusal(&[("config-file", &bad)]).contains("azure_storage"));
     }
 }

@@ -44,9 +44,9 @@ impl Store {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let name = format!("{PREFIX}{:015}{SUFFIX}", now.as_millis());
         let (index, sum, size) = match self {
-            Self::Folder(folder) => {
-                make_folder(folder)?;
-                save_and_sum(client, options, &folder.join(&name)).await?
+            Self::Folder(dir) => {
+                make_dir(dir)?;
+                save_and_sum(client, options, &dir.join(&name)).await?
             }
             Self::Bucket(bucket, scratch) => {
                 let file = Scratch(scratch.join(format!("{name}.{:08x}", rand::random::<u32>())));
@@ -63,33 +63,33 @@ impl Store {
     }
 
     /// A snapshot's name with the bucket where it is, for people.
-    pub fn shown(&self, name: &str) -> String {
+    pub fn location(&self, name: &str) -> String {
         match self {
             Self::Folder(_) => name.to_owned(),
-            Self::Bucket(bucket, _) => format!("{}{name}", bucket.shown()),
+            Self::Bucket(bucket, _) => format!("{}{name}", bucket.location()),
         }
     }
 
     async fn list(&self) -> Result<Vec<String>, String> {
         match self {
-            Self::Folder(folder) => list_folder(folder),
+            Self::Folder(dir) => list_dir(dir),
             Self::Bucket(bucket, _) => bucket.list().await,
         }
     }
 
     async fn remove(&self, name: &str) -> Result<(), String> {
         match self {
-            Self::Folder(folder) => std::fs::remove_file(folder.join(name)).map_err(|error| error.to_string()),
+            Self::Folder(dir) => std::fs::remove_file(dir.join(name)).map_err(|error| error.to_string()),
             Self::Bucket(bucket, _) => bucket.remove(name).await,
         }
     }
 }
 
 /// Makes the folder if it is missing, but none above it: those may be of a disk that is not mounted.
-fn make_folder(folder: &Path) -> Result<(), String> {
-    match std::fs::create_dir(folder) {
+fn make_dir(dir: &Path) -> Result<(), String> {
+    match std::fs::create_dir(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
-            Err(format!("Cannot make {}: {error}", folder.display()))
+            Err(format!("Cannot make {}: {error}", dir.display()))
         }
         _ => Ok(()),
     }
@@ -117,8 +117,8 @@ impl Drop for Scratch {
 fn too_old(names: Vec<String>, retain: usize) -> Vec<String> {
     let mut ours: Vec<String> = names.into_iter().filter(|name| is_ours(name)).collect();
     ours.sort_unstable();
-    let kept = if retain == 0 { ours.len() } else { retain.min(ours.len()) };
-    ours.truncate(ours.len() - kept);
+    let retained = if retain == 0 { ours.len() } else { retain.min(ours.len()) };
+    ours.truncate(ours.len() - retained);
     ours
 }
 
@@ -127,9 +127,9 @@ fn is_ours(name: &str) -> bool {
     time.is_some_and(|time| time.len() == 15 && time.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-fn list_folder(folder: &Path) -> Result<Vec<String>, String> {
-    let failed = |error: std::io::Error| format!("Cannot list {}: {error}", folder.display());
-    let entries = std::fs::read_dir(folder).map_err(failed)?;
+fn list_dir(dir: &Path) -> Result<Vec<String>, String> {
+    let failed = |error: std::io::Error| format!("Cannot list {}: {error}", dir.display());
+    let entries = std::fs::read_dir(dir).map_err(failed)?;
     entries.map(|entry| Ok(entry.map_err(failed)?.file_name().to_string_lossy().into_owned())).collect()
 }
 

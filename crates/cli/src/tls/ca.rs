@@ -4,7 +4,7 @@ use rcgen::{BasicConstraints, DnType, GeneralSubtree, IsCa, KeyUsagePurpose, Nam
 
 use super::files::{dated, key_pem, new_key, refuse_existing, save_certificate, save_key};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 
 /// Days that an authority lives: five years.
 const DAYS_DEFAULT: u64 = 1825;
@@ -19,16 +19,16 @@ pub const CREATE: Command = Command {
     flags: &[
         Flag::new(
             "additional-name-constraint",
-            Takes::Text("value"),
+            ValueKind::Text("value"),
             "Additional DNS name to permit with -name-constraint. May be repeated.",
         ),
-        Flag::new("cluster-id", Takes::Text("string"), "ID of the cluster, added as a SPIFFE URI."),
-        Flag::new("common-name", Takes::Text("string"), "Common name of the CA."),
-        Flag::new("days", Takes::Uint, "Validity in days. Defaults to 1825 (five years)."),
-        Flag::new("domain", Takes::Text("string"), "DNS domain of the cluster. Defaults to consul."),
+        Flag::new("cluster-id", ValueKind::Text("string"), "ID of the cluster, added as a SPIFFE URI."),
+        Flag::new("common-name", ValueKind::Text("string"), "Common name of the CA."),
+        Flag::new("days", ValueKind::Uint, "Validity in days. Defaults to 1825 (five years)."),
+        Flag::new("domain", ValueKind::Text("string"), "DNS domain of the cluster. Defaults to consul."),
         Flag::new(
             "name-constraint",
-            Takes::Bool,
+            ValueKind::Bool,
             "Restrict certificates to localhost, the domain and the names in -additional-name-constraint. Names cannot \
             be added later.",
         ),

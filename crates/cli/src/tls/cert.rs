@@ -10,7 +10,7 @@ use rustls_pki_types::pem::PemObject as _;
 
 use super::files::{dated, key_pem, new_key, pem, save_certificate, save_key};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
-use crate::flags::{Flag, Parsed, Takes};
+use crate::flags::{Flag, Parsed, ValueKind};
 
 /// Days that a certificate lives.
 const DAYS_DEFAULT: u64 = 365;
@@ -30,19 +30,19 @@ pub const CREATE: Command = Command {
             -server, the files are DC-server-DOMAIN-0.pem and DC-server-DOMAIN-0-key.pem, with the first free \
             number.",
     flags: &[
-        Flag::new("additional-dnsname", Takes::Text("value"), "Additional DNS name. May be repeated."),
-        Flag::new("additional-ipaddress", Takes::Text("value"), "Additional IP address. May be repeated."),
-        Flag::new("ca", Takes::Text("string"), "CA certificate. Defaults to DOMAIN-agent-ca.pem."),
-        Flag::new("cli", Takes::Bool, "Create a certificate for the command line."),
-        Flag::new("client", Takes::Bool, "Create a certificate for client agents."),
-        Flag::new("days", Takes::Uint, "Validity in days. Defaults to 365."),
-        Flag::new("dc", Takes::Text("string"), "Datacenter. Defaults to dc1."),
-        Flag::new("domain", Takes::Text("string"), "DNS domain of the cluster. Defaults to consul."),
-        Flag::new("key", Takes::Text("string"), "Private key of the CA. Defaults to DOMAIN-agent-ca-key.pem."),
-        Flag::new("node", Takes::Text("string"), "Node name of the server. Adds the name NODE.server.DC.DOMAIN."),
+        Flag::new("additional-dnsname", ValueKind::Text("value"), "Additional DNS name. May be repeated."),
+        Flag::new("additional-ipaddress", ValueKind::Text("value"), "Additional IP address. May be repeated."),
+        Flag::new("ca", ValueKind::Text("string"), "CA certificate. Defaults to DOMAIN-agent-ca.pem."),
+        Flag::new("cli", ValueKind::Bool, "Create a certificate for the command line."),
+        Flag::new("client", ValueKind::Bool, "Create a certificate for client agents."),
+        Flag::new("days", ValueKind::Uint, "Validity in days. Defaults to 365."),
+        Flag::new("dc", ValueKind::Text("string"), "Datacenter. Defaults to dc1."),
+        Flag::new("domain", ValueKind::Text("string"), "DNS domain of the cluster. Defaults to consul."),
+        Flag::new("key", ValueKind::Text("string"), "Private key of the CA. Defaults to DOMAIN-agent-ca-key.pem."),
+        Flag::new("node", ValueKind::Text("string"), "Node name of the server. Adds the name NODE.server.DC.DOMAIN."),
         Flag::new(
             "server",
-            Takes::Bool,
+            ValueKind::Bool,
             "Create a certificate for servers. Agents with this certificate can act as servers.",
         ),
     ],

@@ -75,17 +75,17 @@ impl Authorities {
     }
 
     /// Checks a certificate rejected by webpki again: a trusted CA certificate is accepted while it is valid.
-    fn reconsider(&self, refused: Error, shown: &CertificateDer<'_>, now: UnixTime) -> Result<(), Error> {
+    fn verify_self_signed(&self, refused: Error, presented: &CertificateDer<'_>, now: UnixTime) -> Result<(), Error> {
         let is_authority = refused.to_string().contains("CaUsedAsEndEntity");
         if !is_authority {
             return Err(refused);
         }
-        if !self.certificates.iter().any(|known| known == shown) {
+        if !self.certificates.iter().any(|known| known == presented) {
             let text = "the certificate is that of an authority, and it is not itself in ca_file; give the agent a \
                         certificate of its own, made without CA:TRUE";
             return Err(Error::General(text.to_owned()));
         }
-        let time = validity(shown).ok_or(Error::InvalidCertificate(CertificateError::BadEncoding))?;
+        let time = validity(presented).ok_or(Error::InvalidCertificate(CertificateError::BadEncoding))?;
         let now = now.as_secs().cast_signed();
         let wrong = match () {
             () if now < time.from => CertificateError::NotValidYet,
@@ -136,7 +136,7 @@ impl ServerTrust {
 impl ServerCertVerifier for ServerTrust {
     fn verify_server_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         _: &[u8],
@@ -147,10 +147,10 @@ impl ServerCertVerifier for ServerTrust {
             let text = "no certificate authorities are known on this system; name a ca_file or a ca_path";
             return Err(Error::General(text.to_owned()));
         }
-        let parsed = ParsedCertificate::try_from(shown)?;
+        let parsed = ParsedCertificate::try_from(presented)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, &authorities.roots, chain, now, algorithms)
-            .or_else(|refused| authorities.reconsider(refused, shown, now))?;
+            .or_else(|refused| authorities.verify_self_signed(refused, presented, now))?;
         match names {
             Names::OfHost => verify_server_name(&parsed, name)?,
             Names::Any => {}
@@ -199,12 +199,12 @@ impl ClientCertVerifier for ClientTrust {
 
     fn verify_client_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.strict.verify_client_cert(shown, chain, now).or_else(|refused| {
-            self.authorities.reconsider(refused, shown, now).map(|()| ClientCertVerified::assertion())
+        self.strict.verify_client_cert(presented, chain, now).or_else(|refused| {
+            self.authorities.verify_self_signed(refused, presented, now).map(|()| ClientCertVerified::assertion())
         })
     }
 

@@ -11,36 +11,36 @@ const OUTPUT_MAX_SIZE: usize = 4096;
 
 /// All services.
 pub(super) fn services(config: &Config) -> Value {
-    config.services.iter().map(shown_service).collect()
+    config.services.iter().map(service_json).collect()
 }
 
 /// All checks of the node, and those that name a service.
 pub(super) fn checks(config: &Config) -> Value {
-    let shown = config.checks.iter().map(|check| {
-        let mut shown = common_check(check, OUTPUT_MAX_SIZE);
+    let rendered = config.checks.iter().map(|check| {
+        let mut rendered = common_check(check, OUTPUT_MAX_SIZE);
         for field in ["ID", "ServiceID"] {
-            shown.insert(field.to_owned(), field_or(check, field, ""));
+            rendered.insert(field.to_owned(), field_or(check, field, ""));
         }
-        shown.insert("EnterpriseMeta".to_owned(), json!({}));
-        shown.insert("Token".to_owned(), HIDDEN.into());
-        Value::Object(shown)
+        rendered.insert("EnterpriseMeta".to_owned(), json!({}));
+        rendered.insert("Token".to_owned(), HIDDEN.into());
+        Value::Object(rendered)
     });
-    shown.collect()
+    rendered.collect()
 }
 
 fn field_or(given: &Value, field: &str, default: impl Into<Value>) -> Value {
     given.get(field).filter(|value| !value.is_null()).cloned().unwrap_or_else(|| default.into())
 }
 
-fn shown_service(service: &Value) -> Value {
+fn service_json(service: &Value) -> Value {
     let checks = service["Checks"].as_array().into_iter().flatten().chain(service.get("Check"));
     let checks: Vec<Value> = checks.map(|check| service_check(check, OUTPUT_MAX_SIZE)).collect();
     let connect = service.get("Connect").map_or(Value::Null, |connect| {
-        let sidecar = connect.get("SidecarService").map_or(Value::Null, shown_service);
+        let sidecar = connect.get("SidecarService").map_or(Value::Null, service_json);
         json!({"Native": field_or(connect, "Native", false), "SidecarService": sidecar})
     });
     let weights = &service["Weights"];
-    let mut shown = json!({
+    let mut rendered = json!({
         "Check": service_check(&Value::Null, 0),
         "Checks": checks,
         "Connect": connect,
@@ -55,9 +55,9 @@ fn shown_service(service: &Value) -> Value {
         "Weights": {"Passing": field_or(weights, "Passing", 1), "Warning": field_or(weights, "Warning", 1)},
     });
     for field in ["Address", "ID", "Kind", "Name"] {
-        shown[field] = field_or(service, field, "");
+        rendered[field] = field_or(service, field, "");
     }
-    shown
+    rendered
 }
 
 fn tagged(service: &Value) -> Value {
@@ -105,12 +105,12 @@ fn upstream(upstream: &Value) -> Value {
 }
 
 fn service_check(check: &Value, output_max_size: usize) -> Value {
-    let mut shown = common_check(check, output_max_size);
-    shown.insert("CheckID".to_owned(), field_or(check, "CheckID", ""));
+    let mut rendered = common_check(check, output_max_size);
+    rendered.insert("CheckID".to_owned(), field_or(check, "CheckID", ""));
     for field in ["ProxyGRPC", "ProxyHTTP"] {
-        shown.insert(field.to_owned(), "".into());
+        rendered.insert(field.to_owned(), "".into());
     }
-    Value::Object(shown)
+    Value::Object(rendered)
 }
 
 /// Returns the common fields of service checks and node checks.
@@ -129,21 +129,21 @@ fn common_check(check: &Value, output_max_size: usize) -> Map<String, Value> {
         "Status",
         "TCP",
     ];
-    let mut shown: Map<String, Value> =
+    let mut rendered: Map<String, Value> =
         TEXTS.iter().map(|field| ((*field).to_owned(), field_or(check, field, ""))).collect();
     for field in ["DeregisterCriticalServiceAfter", "Interval", "TTL", "Timeout"] {
         let nanos = check[field].as_str().and_then(|text| parse_nanos(text).ok());
         let nanos = nanos.and_then(|nanos| u64::try_from(nanos).ok()).unwrap_or_default();
-        shown.insert(field.to_owned(), format_duration(std::time::Duration::from_nanos(nanos)).into());
+        rendered.insert(field.to_owned(), format_duration(std::time::Duration::from_nanos(nanos)).into());
     }
     for field in ["GRPCUseTLS", "TLSSkipVerify"] {
-        shown.insert(field.to_owned(), field_or(check, field, false));
+        rendered.insert(field.to_owned(), field_or(check, field, false));
     }
     for field in ["FailuresBeforeCritical", "SuccessBeforePassing"] {
-        shown.insert(field.to_owned(), field_or(check, field, 0));
+        rendered.insert(field.to_owned(), field_or(check, field, 0));
     }
-    shown.insert("Header".to_owned(), field_or(check, "Header", json!({})));
-    shown.insert("OutputMaxSize".to_owned(), field_or(check, "OutputMaxSize", output_max_size));
-    shown.insert("ScriptArgs".to_owned(), field_or(check, "Args", json!([])));
-    shown
+    rendered.insert("Header".to_owned(), field_or(check, "Header", json!({})));
+    rendered.insert("OutputMaxSize".to_owned(), field_or(check, "OutputMaxSize", output_max_size));
+    rendered.insert("ScriptArgs".to_owned(), field_or(check, "Args", json!([])));
+    rendered
 }

@@ -1,8 +1,8 @@
 //! The configuration in force as `/v1/agent/self` shows it: Consul 1.8's names and shapes, secrets hidden. What only the
 //! running agent knows (node id, version, Raft's timing) is laid over it by the agent.
 
+mod cipher_suites;
 mod definitions;
-mod suites;
 mod table;
 
 use std::net::{IpAddr, SocketAddr};
@@ -11,7 +11,7 @@ use model::{format_duration, parse_nanos};
 use serde_json::{Map, Value, json};
 
 use crate::config::Config;
-use crate::load::{Loaded, Settings};
+use crate::load::{Loaded, MergedValues};
 use crate::schema::{Kind, setting};
 use table::{From, ROWS};
 
@@ -22,30 +22,30 @@ impl Loaded {
     /// Returns the configuration as `/v1/agent/self` shows it, without what only a running agent knows.
     #[must_use]
     pub fn debug_config(&self) -> Value {
-        let mut shown = Map::new();
+        let mut rendered = Map::new();
         for (name, from) in ROWS {
-            put(&mut shown, name, value(from, &self.config, &self.settings));
+            put(&mut rendered, name, value(from, &self.config, &self.settings));
         }
-        Value::Object(shown)
+        Value::Object(rendered)
     }
 }
 
 /// Puts a value at a name with dots.
-fn put(shown: &mut Map<String, Value>, name: &str, value: Value) {
+fn put(rendered: &mut Map<String, Value>, name: &str, value: Value) {
     match name.split_once('.') {
         Some((group, rest)) => {
-            let group = shown.entry(group).or_insert_with(|| Value::Object(Map::new()));
+            let group = rendered.entry(group).or_insert_with(|| Value::Object(Map::new()));
             if let Value::Object(group) = group {
                 put(group, rest, value);
             }
         }
         None => {
-            shown.insert(name.to_owned(), value);
+            rendered.insert(name.to_owned(), value);
         }
     }
 }
 
-fn value(from: &From, config: &Config, settings: &Settings) -> Value {
+fn value(from: &From, config: &Config, settings: &MergedValues) -> Value {
     match from {
         From::Key(key) => of_key(key, settings.get(key)),
         From::UnlessDefault(key) if settings.is_default(key) => zero(key),

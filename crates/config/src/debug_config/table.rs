@@ -2,9 +2,9 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{HIDDEN, definitions, is_secret, port, suites, url, urls};
+use super::{HIDDEN, cipher_suites, definitions, is_secret, port, url, urls};
 use crate::config::Config;
-use crate::load::Settings;
+use crate::load::MergedValues;
 
 /// Source of a value.
 pub(super) enum From {
@@ -19,7 +19,7 @@ pub(super) enum From {
     /// The validated configuration.
     Of(fn(&Config) -> Value),
     /// The configuration and the settings.
-    With(fn(&Config, &Settings) -> Value),
+    With(fn(&Config, &MergedValues) -> Value),
 }
 
 use From::{Fixed, Hidden, Key, Of, UnlessDefault, With};
@@ -46,7 +46,7 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("AdvertiseAddrLAN", Of(|c| json!(c.advertise_addr))),
     ("AdvertiseAddrWAN", Of(|c| json!(c.advertise_addr_wan))),
     ("AllowWriteHTTPFrom", Key("http_config.allow_write_http_from")),
-    ("AutoConfig.Authorizer", Of(crate::auto_config::shown_authorizer)),
+    ("AutoConfig.Authorizer", Of(crate::auto_config::authorizer_json)),
     ("AutoConfig.DNSSANs", Key("auto_config.dns_sans")),
     ("AutoConfig.Enabled", Key("auto_config.enabled")),
     ("AutoConfig.IPSANs", Key("auto_config.ip_sans")),
@@ -283,7 +283,7 @@ fn http_addrs(config: &Config) -> Value {
 }
 
 fn suites(config: &Config) -> Value {
-    config.tls.https.cipher_suites.iter().filter_map(|name| suites::number(name)).collect()
+    config.tls.https.cipher_suites.iter().filter_map(|name| cipher_suites::number(name)).collect()
 }
 
 fn tagged_addresses(config: &Config) -> Value {
@@ -310,17 +310,17 @@ fn object(value: &Value) -> Map<String, Value> {
     }
 }
 
-fn config_entries(_: &Config, settings: &Settings) -> Value {
+fn config_entries(_: &Config, settings: &MergedValues) -> Value {
     let entries = object(settings.get("config_entries"));
     entries.get("bootstrap").cloned().unwrap_or_else(|| json!([]))
 }
 
-fn ca_config(_: &Config, settings: &Settings) -> Value {
-    let shown = object(settings.get("connect.ca_config")).into_iter().map(|(key, value)| {
+fn ca_config(_: &Config, settings: &MergedValues) -> Value {
+    let rendered = object(settings.get("connect.ca_config")).into_iter().map(|(key, value)| {
         let value = if is_secret(&key) && value.is_string() { HIDDEN.into() } else { value };
         (ca_key(&key), value)
     });
-    Value::Object(shown.collect())
+    Value::Object(rendered.collect())
 }
 
 /// `leaf_cert_ttl` as `LeafCertTTL`.
@@ -332,7 +332,7 @@ fn ca_key(key: &str) -> String {
     words.collect()
 }
 
-fn cache(_: &Config, settings: &Settings) -> Value {
+fn cache(_: &Config, settings: &MergedValues) -> Value {
     let given = object(settings.get("cache"));
     json!({
         "EntryFetchMaxBurst": given.get("entry_fetch_max_burst").cloned().unwrap_or_else(|| 2.into()),

@@ -123,5 +123,5 @@ pub(super) static INTRODUCTION: &[Setting] = &[
         "Allowed difference between the clocks.",
     ),
     row("auto_config.authorization.static.allow_reuse", Bool, "false", "Has no function in this agent.")
-        .support(Support::Moot),
+        .support(Support::NoOp),
 ];

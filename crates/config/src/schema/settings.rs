@@ -329,8 +329,8 @@ pub(super) static SETTINGS: &[Setting] = &[
     )
     .alias("acl_down_policy"),
     row("acl.token_ttl", Duration, "\"30s\"", "Time for which client agents cache resolved tokens.").alias("acl_ttl"),
-    row("acl.policy_ttl", Duration, "\"30s\"", "Kept with the token; see acl.token_ttl.").support(Support::Moot),
-    row("acl.role_ttl", Duration, "\"30s\"", "Kept with the token; see acl.token_ttl.").support(Support::Moot),
+    row("acl.policy_ttl", Duration, "\"30s\"", "Kept with the token; see acl.token_ttl.").support(Support::NoOp),
+    row("acl.role_ttl", Duration, "\"30s\"", "Kept with the token; see acl.token_ttl.").support(Support::NoOp),
     row("acl.enable_token_replication", Bool, "false", "Replicate tokens from the primary datacenter.")
         .alias("enable_acl_replication"),
     row("acl.enable_key_list_policy", Bool, "false", "Require list permission on keys for recursive reads."),

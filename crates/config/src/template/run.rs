@@ -185,26 +185,26 @@ impl Run<'_> {
         }
         let texts: Vec<String> = arguments.iter().filter_map(Value::text).collect();
         let words: Vec<&str> = std::iter::once(name).chain(texts.iter().map(String::as_str)).collect();
-        let shown = words.join(" ");
+        let rendered = words.join(" ");
         let found = match arguments.last() {
             Some(Value::Interfaces(found)) => found.clone(),
             Some(Value::Interface(found)) => vec![found.clone()],
-            _ => return source(self.host, &words).ok_or_else(|| after_text(&words, shown)),
+            _ => return source(self.host, &words).ok_or_else(|| after_text(&words, rendered)),
         };
-        let argument = |cause: String| TemplateError::Argument { function: shown.clone(), cause };
-        step(self.host, &words, found).ok_or_else(|| TemplateError::Unknown(shown.clone()))?.map_err(argument)
+        let argument = |cause: String| TemplateError::Argument { function: rendered.clone(), cause };
+        step(self.host, &words, found).ok_or_else(|| TemplateError::Unknown(rendered.clone()))?.map_err(argument)
     }
 }
 
 /// The error for a function without interfaces to work on.
-fn after_text(words: &[&str], shown: String) -> TemplateError {
+fn after_text(words: &[&str], rendered: String) -> TemplateError {
     const STEPS: [&str; 10] =
         ["include", "exclude", "sort", "unique", "limit", "offset", "math", "attr", "Attr", "join"];
     if words.len() < 2 || !STEPS.contains(&words[0]) {
-        return TemplateError::Unknown(shown);
+        return TemplateError::Unknown(rendered);
     }
     let cause = "it comes after a text; only interfaces can be narrowed down".to_owned();
-    TemplateError::Argument { function: shown, cause }
+    TemplateError::Argument { function: rendered, cause }
 }
 
 fn field_of(found: &Interface, field: &str) -> Option<Value> {

@@ -31,8 +31,8 @@ fn outcome(path: &Path) -> String {
 
 #[test]
 fn every_file_gives_its_text() {
-    let folder = Path::new("tests/corpus");
-    let mut files: Vec<PathBuf> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let dir = Path::new("tests/corpus");
+    let mut files: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.retain(|path| path.extension().is_some_and(|extension| extension != "out"));
     files.sort();
     assert!(files.len() >= 20, "the corpus is missing");

@@ -82,7 +82,7 @@ proptest! {
 #[test]
 fn the_seed_is_accepted() {
     let [hcl, json] = outcomes(SEED);
-    assert!(hcl.is_ok_and(|shown| shown.contains("sidecar") || shown.contains("SidecarService")));
+    assert!(hcl.is_ok_and(|rendered| rendered.contains("sidecar") || rendered.contains("SidecarService")));
     assert!(json.is_err());
 }
 
@@ -105,5 +105,5 @@ fn a_long_file_is_read_line_by_line() {
         let _ = writeln!(text, "services {{ name = \"s{number}\" port = 1 }}");
     }
     let [hcl, _] = outcomes(&text);
-    assert!(hcl.is_ok_and(|shown| shown.contains("s19999")));
+    assert!(hcl.is_ok_and(|rendered| rendered.contains("s19999")));
 }

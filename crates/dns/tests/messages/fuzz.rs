@@ -1,7 +1,7 @@
 //! Mutation test with 200,000 packets, identical in every run. Valid requests are changed by flipping, truncating,
 //! repeating and splicing bytes. Each result must be no response or a message that another implementation can decode.
 
-use dns::{Context, Question, Rejected, Settings, Transport, pack};
+use dns::{Context, DnsSettings, Question, Rejected, Transport, pack};
 use hickory_proto::op::Message;
 use hickory_proto::rr::RecordType;
 use rand::rngs::SmallRng;
@@ -94,7 +94,7 @@ fn mutate(packet: &mut Vec<u8>, others: &[Vec<u8>], random: &mut SmallRng) {
 }
 
 /// Returns the response, or `None` if there is none.
-fn answer(catalog: &Catalog, settings: &Settings, packet: &[u8], transport: Transport) -> Option<Vec<u8>> {
+fn answer(catalog: &Catalog, settings: &DnsSettings, packet: &[u8], transport: Transport) -> Option<Vec<u8>> {
     let question = match Question::read(packet) {
         Ok(question) => question,
         Err(Rejected::Silence) => return None,
@@ -106,7 +106,7 @@ fn answer(catalog: &Catalog, settings: &Settings, packet: &[u8], transport: Tran
 
 #[test]
 fn mutated_packets_are_answered_readably_or_not_at_all() {
-    let (catalog, settings, corpus) = (sample(), Settings::default(), corpus());
+    let (catalog, settings, corpus) = (sample(), DnsSettings::default(), corpus());
     let mut random = SmallRng::seed_from_u64(SEED);
     let (mut silent, mut refused, mut answered) = (0, 0, 0);
     for number in 0..PACKETS {

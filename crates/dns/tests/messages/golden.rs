@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use crate::support::{request, respond, sample, show};
-use dns::{Settings, Transport};
+use dns::{DnsSettings, Transport};
 use hickory_proto::rr::RecordType;
 
 const QUESTIONS: &[&str] = &[
@@ -87,7 +87,7 @@ fn answers_are_as_recorded() {
         let (name, types) = line.split_once(' ').expect("a name and types");
         for record_type in types.split(' ') {
             let packet = request(name, record_type.parse::<RecordType>().expect("a type"), Some(4096));
-            let answer = show(&respond(&catalog, &Settings::default(), &packet, Transport::Udp, 1));
+            let answer = show(&respond(&catalog, &DnsSettings::default(), &packet, Transport::Udp, 1));
             let _ = write!(out, "{name} {record_type}\n  {}\n", answer.trim_end().replace('\n', "\n  "));
         }
     }

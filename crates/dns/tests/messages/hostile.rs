@@ -1,14 +1,14 @@
 //! Malformed packets. For any input the result must be a valid response or no response.
 
 use crate::support::{Catalog, request, sample};
-use dns::{Context, Question, Rejected, Settings, Transport, pack};
+use dns::{Context, DnsSettings, Question, Rejected, Transport, pack};
 use hickory_proto::op::Message;
 use hickory_proto::rr::RecordType;
 use proptest::prelude::*;
 
 /// Returns the response after checking that another implementation can decode it.
 fn respond(catalog: &Catalog, packet: &[u8], transport: Transport) -> Option<Vec<u8>> {
-    let settings = Settings::default();
+    let settings = DnsSettings::default();
     let question = match Question::read(packet) {
         Ok(question) => question,
         Err(Rejected::Silence) => return None,
@@ -81,8 +81,8 @@ proptest! {
     ) {
         let mut packet = request(name, kind, Some(1232));
         for (at, byte) in changes {
-            if let Some(place) = packet.get_mut(at) {
-                *place = byte;
+            if let Some(slot) = packet.get_mut(at) {
+                *slot = byte;
             }
         }
         packet.truncate(packet.len().max(cut));

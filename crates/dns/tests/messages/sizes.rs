@@ -1,7 +1,7 @@
 //! Message sizes: limits, truncation, compression and long texts.
 
 use crate::support::{Catalog, request, respond, sample};
-use dns::{Settings, Transport};
+use dns::{DnsSettings, Transport};
 use hickory_proto::op::Message;
 use hickory_proto::rr::{RData, RecordType};
 use proptest::prelude::*;
@@ -18,7 +18,13 @@ fn many(count: usize, name: &str) -> Catalog {
     catalog
 }
 
-fn ask(catalog: &Catalog, settings: &Settings, record_type: RecordType, edns: Option<u16>, over: Transport) -> Message {
+fn send_request(
+    catalog: &Catalog,
+    settings: &DnsSettings,
+    record_type: RecordType,
+    edns: Option<u16>,
+    over: Transport,
+) -> Message {
     let packet = request("many.service.consul", record_type, edns);
     Message::from_vec(&respond(catalog, settings, &packet, over, 3)).expect("a message")
 }
@@ -26,15 +32,15 @@ fn ask(catalog: &Catalog, settings: &Settings, record_type: RecordType, edns: Op
 #[test]
 fn plain_clients_get_three_answers() {
     let catalog = sample();
-    let settings = Settings::default();
+    let settings = DnsSettings::default();
     for record_type in [RecordType::A, RecordType::SRV, RecordType::ANY] {
-        let answer = ask(&catalog, &settings, record_type, None, Transport::Udp);
+        let answer = send_request(&catalog, &settings, record_type, None, Transport::Udp);
         assert_eq!((answer.answers.len(), answer.metadata.truncation), (3, false));
-        let answer = ask(&catalog, &settings, record_type, Some(512), Transport::Udp);
+        let answer = send_request(&catalog, &settings, record_type, Some(512), Transport::Udp);
         assert_eq!(answer.answers.len(), 3);
-        let answer = ask(&catalog, &settings, record_type, Some(1232), Transport::Udp);
+        let answer = send_request(&catalog, &settings, record_type, Some(1232), Transport::Udp);
         assert_eq!(answer.answers.len(), 8);
-        let answer = ask(&catalog, &settings, record_type, None, Transport::Tcp);
+        let answer = send_request(&catalog, &settings, record_type, None, Transport::Tcp);
         assert_eq!(answer.answers.len(), 8);
     }
 }
@@ -42,14 +48,14 @@ fn plain_clients_get_three_answers() {
 #[test]
 fn limits_are_settings() {
     let catalog = sample();
-    let settings = Settings { udp_answer_limit: 5, enable_truncate: true, ..Settings::default() };
-    let answer = ask(&catalog, &settings, RecordType::A, None, Transport::Udp);
+    let settings = DnsSettings { udp_answer_limit: 5, enable_truncate: true, ..DnsSettings::default() };
+    let answer = send_request(&catalog, &settings, RecordType::A, None, Transport::Udp);
     assert_eq!((answer.answers.len(), answer.metadata.truncation), (5, true));
-    let answer = ask(&catalog, &settings, RecordType::A, None, Transport::Tcp);
+    let answer = send_request(&catalog, &settings, RecordType::A, None, Transport::Tcp);
     assert_eq!((answer.answers.len(), answer.metadata.truncation), (8, false));
-    let settings = Settings { a_record_limit: 2, ..Settings::default() };
-    assert_eq!(ask(&catalog, &settings, RecordType::A, None, Transport::Tcp).answers.len(), 2);
-    assert_eq!(ask(&catalog, &settings, RecordType::SRV, None, Transport::Tcp).answers.len(), 8);
+    let settings = DnsSettings { a_record_limit: 2, ..DnsSettings::default() };
+    assert_eq!(send_request(&catalog, &settings, RecordType::A, None, Transport::Tcp).answers.len(), 2);
+    assert_eq!(send_request(&catalog, &settings, RecordType::SRV, None, Transport::Tcp).answers.len(), 8);
 }
 
 #[test]
@@ -60,12 +66,12 @@ fn a_response_is_never_truncated_to_nothing() {
         catalog.node(json!({"Node": node, "Address": "10.0.0.1", "Meta": {"long": "m".repeat(600), "short": "s"}}));
         catalog.service(node, json!({"ID": "m", "Service": "many", "Port": 1}), &[]);
     }
-    let answer = ask(&catalog, &Settings::default(), RecordType::SRV, None, Transport::Udp);
+    let answer = send_request(&catalog, &DnsSettings::default(), RecordType::SRV, None, Transport::Udp);
     assert_eq!(answer.answers.len(), 1);
     // The address and the short text fit; the long text is omitted.
     assert_eq!(answer.additionals.len(), 2);
-    let settings = Settings { enable_truncate: true, ..Settings::default() };
-    assert!(ask(&catalog, &settings, RecordType::SRV, None, Transport::Udp).metadata.truncation);
+    let settings = DnsSettings { enable_truncate: true, ..DnsSettings::default() };
+    assert!(send_request(&catalog, &settings, RecordType::SRV, None, Transport::Udp).metadata.truncation);
 }
 
 #[test]
@@ -79,7 +85,7 @@ fn a_response_that_does_not_fit_sets_tc() {
         json!({"ID": "m", "Service": "u".repeat(63), "Port": 1, "Tags": [name.rsplit_once('.').expect("dots").0]});
     catalog.service("x", service, &[]);
     let packet = request(&format!("{name}.service.consul"), RecordType::SRV, None);
-    let bytes = respond(&catalog, &Settings::default(), &packet, Transport::Udp, 1);
+    let bytes = respond(&catalog, &DnsSettings::default(), &packet, Transport::Udp, 1);
     let answer = Message::from_vec(&bytes).expect("a message");
     assert!(bytes.len() <= 512);
     assert!(answer.answers.is_empty() && answer.metadata.truncation, "{answer}");
@@ -90,7 +96,7 @@ fn long_metadata_is_cut_into_strings() {
     let mut catalog = Catalog::default();
     catalog.node(json!({"Node": "x", "Address": "10.0.0.1", "Meta": {"k": "m".repeat(600)}}));
     let packet = request("x.node.consul", RecordType::TXT, Some(4096));
-    let bytes = respond(&catalog, &Settings::default(), &packet, Transport::Udp, 1);
+    let bytes = respond(&catalog, &DnsSettings::default(), &packet, Transport::Udp, 1);
     let answer = Message::from_vec(&bytes).expect("a message");
     let RData::TXT(texts) = &answer.answers[0].data else { panic!("{answer}") };
     assert_eq!(texts.txt_data.iter().map(|part| part.len()).collect::<Vec<_>>(), [255, 255, 92]);
@@ -99,7 +105,7 @@ fn long_metadata_is_cut_into_strings() {
 #[test]
 fn ttls_are_settings() {
     let ttls = [("*", 1), ("ma*", 2), ("man*", 3), ("mixed", 4)].map(|(name, ttl)| (name.to_owned(), ttl));
-    let settings = Settings { node_ttl: 9, service_ttls: ttls.into_iter().collect(), ..Settings::default() };
+    let settings = DnsSettings { node_ttl: 9, service_ttls: ttls.into_iter().collect(), ..DnsSettings::default() };
     let ttl = |name: &str| {
         let packet = request(name, RecordType::A, None);
         let bytes = respond(&sample(), &settings, &packet, Transport::Udp, 1);
@@ -112,7 +118,7 @@ fn ttls_are_settings() {
 #[test]
 fn the_other_domain_works_and_targets_use_the_first() {
     let alt_domain = dns::Name::parse("Test.Zone").ok();
-    let settings = Settings { alt_domain, ..Settings::default() };
+    let settings = DnsSettings { alt_domain, ..DnsSettings::default() };
     let packet = request("many.service.test.zone", RecordType::SRV, None);
     let answer = Message::from_vec(&respond(&sample(), &settings, &packet, Transport::Udp, 1)).expect("a message");
     assert_eq!(answer.answers[0].name.to_string(), "many.service.test.zone.");
@@ -123,7 +129,7 @@ fn the_other_domain_works_and_targets_use_the_first() {
 fn order_depends_on_the_seed_alone() {
     let catalog = many(30, "n");
     let packet = request("many.service.consul", RecordType::A, Some(1232));
-    let bytes = |seed| respond(&catalog, &Settings::default(), &packet, Transport::Udp, seed);
+    let bytes = |seed| respond(&catalog, &DnsSettings::default(), &packet, Transport::Udp, seed);
     assert_eq!(bytes(1), bytes(1));
     assert!((2..10).any(|seed| bytes(seed) != bytes(1)));
 }
@@ -141,13 +147,13 @@ proptest! {
         tcp in any::<bool>(),
     ) {
         let catalog = many(count, &"n".repeat(length));
-        let settings = Settings { disable_compression: !compress, enable_truncate: true, ..Settings::default() };
+        let settings = DnsSettings { disable_compression: !compress, enable_truncate: true, ..DnsSettings::default() };
         let record_type = if srv { RecordType::SRV } else { RecordType::A };
         let over = if tcp { Transport::Tcp } else { Transport::Udp };
         let packet = request("many.service.consul", record_type, edns);
         let bytes = respond(&catalog, &settings, &packet, over, 5);
-        let room = if tcp { 65_535 } else { usize::from(edns.unwrap_or(0)).max(512) };
-        prop_assert!(bytes.len() <= room);
+        let capacity = if tcp { 65_535 } else { usize::from(edns.unwrap_or(0)).max(512) };
+        prop_assert!(bytes.len() <= capacity);
         let answer = Message::from_vec(&bytes).map_err(|e| TestCaseError::fail(e.to_string()))?;
         prop_assert!(!answer.answers.is_empty());
         prop_assert_eq!(answer.metadata.truncation, answer.answers.len() < count);
@@ -157,6 +163,6 @@ proptest! {
         }
         // Another answer would not have fit: the largest one has a name, an address and a text.
         let largest = if srv { 3 * (length + 40) + 60 } else { 50 };
-        prop_assert!(answer.answers.len() == count || room == 512 || bytes.len() + largest > room);
+        prop_assert!(answer.answers.len() == count || capacity == 512 || bytes.len() + largest > capacity);
     }
 }

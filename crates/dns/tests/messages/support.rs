@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dns::{Choices, Context, Draft, Plan, Question, Settings, Target, Transport, answer, pack, plan};
+use dns::{Choices, Context, DnsSettings, Draft, Plan, Question, Target, Transport, answer, pack, plan};
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{Name, RecordType};
 use model::{CheckServiceNode, HealthCheck, Node, NodeService, QueryExecution};
@@ -114,7 +114,7 @@ pub fn request(name: &str, record_type: RecordType, edns: Option<u16>) -> Vec<u8
 }
 
 /// Returns the encoded response to a request.
-pub fn respond(catalog: &Catalog, settings: &Settings, packet: &[u8], transport: Transport, seed: u64) -> Vec<u8> {
+pub fn respond(catalog: &Catalog, settings: &DnsSettings, packet: &[u8], transport: Transport, seed: u64) -> Vec<u8> {
     let question = Question::read(packet).expect("a question");
     let context = Context { question: &question, settings, client: None, transport, unix_seconds: 1_700_000_000 };
     pack(context, &catalog.draft(context, seed))

@@ -36,7 +36,7 @@ impl GossipCore {
     }
 
     /// Returns the reason for rejecting a node, in Consul's wording.
-    pub(super) fn objection(&self, node: &str, tags: &Tags) -> Option<String> {
+    pub(super) fn rejection_reason(&self, node: &str, tags: &Tags) -> Option<String> {
         let tag = |key: &str| tags.get(key).unwrap_or_default();
         match &self.admission {
             Admission::Any => None,
@@ -74,12 +74,14 @@ impl GossipCore {
         }
         if !self.allows(alive.addr.ip()) {
             let (node, ip) = (&alive.node, alive.addr.ip());
-            self.complain(&format!("Member '{node}' has address {ip}, which is in none of the allowed networks"));
+            self.warn_about_peer(&format!(
+                "Member '{node}' has address {ip}, which is in none of the allowed networks"
+            ));
             return false;
         }
-        match self.objection(&alive.node, tags) {
-            Some(objection) => {
-                self.complain(&objection);
+        match self.rejection_reason(&alive.node, tags) {
+            Some(rejection_reason) => {
+                self.warn_about_peer(&rejection_reason);
                 false
             }
             None => true,
@@ -87,7 +89,7 @@ impl GossipCore {
     }
 
     /// Returns the reason for rejecting a push/pull state: one of its members is not accepted.
-    pub(super) fn objection_to_state(&self, state: &PushPull) -> Option<String> {
+    pub(super) fn state_rejection_reason(&self, state: &PushPull) -> Option<String> {
         if self.admission == Admission::Any {
             return None;
         }
@@ -95,7 +97,7 @@ impl GossipCore {
         let is_new = |alive: &Alive| *alive.node != *self.name && !self.has_admitted(alive);
         there.filter(|report| is_new(&report.alive)).find_map(|report| {
             let tags = Tags::read(&report.alive.meta).ok()?;
-            self.objection(&report.alive.node, &tags)
+            self.rejection_reason(&report.alive.node, &tags)
         })
     }
 }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::GossipCore;
-use super::own_queries::{QueryRequest, QueryResponses};
+use super::outgoing_queries::{QueryRequest, QueryResponses};
 use crate::member::PoolEvent;
 use crate::wire::serf::SerfMessage;
 
@@ -21,7 +21,7 @@ impl GossipCore {
     pub(super) fn call_vote(&mut self, claimed: SocketAddr) {
         let now = self.now;
         let recent = self.voted_at.is_some_and(|at| now - at < VOTE_PAUSE);
-        if self.vote.is_some() || recent || !self.has_company() {
+        if self.vote.is_some() || recent || !self.has_live_peers() {
             return;
         }
         self.voted_at = Some(now);
@@ -31,16 +31,16 @@ impl GossipCore {
             payload: self.name.as_bytes().to_vec(),
             ..QueryRequest::default()
         };
-        match self.ask(now, question) {
+        match self.send_query(now, question) {
             Ok(id) => self.vote = Some(id),
             Err(error) => tracing::warn!(%error, "cannot query the members about a name conflict"),
         }
     }
 
-    pub(super) fn count_votes(&mut self, answers: &QueryResponses) {
+    pub(super) fn count_votes(&mut self, responses: &QueryResponses) {
         self.vote = None;
         let here = self.me().addr;
-        let votes = answers.answers.values().filter_map(|payload| match SerfMessage::decode(payload) {
+        let votes = responses.responses.values().filter_map(|payload| match SerfMessage::decode(payload) {
             Ok(SerfMessage::ConflictResponse { addr, .. }) => Some(addr),
             _ => None,
         });

@@ -42,8 +42,8 @@ impl GossipCore {
             return;
         }
         for to in targets {
-            let mut free = self.datagram_room() - COMPOUND_OVERHEAD;
-            let parts = self.take_news(&mut free);
+            let mut free = self.datagram_capacity() - COMPOUND_OVERHEAD;
+            let parts = self.take_broadcasts(&mut free);
             if parts.is_empty() {
                 break;
             }
@@ -60,7 +60,7 @@ impl GossipCore {
         queues.swim.is_empty() && queues.intents.is_empty() && queues.queries.is_empty() && queues.events.is_empty()
     }
 
-    fn take_news(&mut self, free: &mut usize) -> Vec<Arc<[u8]>> {
+    fn take_broadcasts(&mut self, free: &mut usize) -> Vec<Arc<[u8]>> {
         let limit = self.timing.transmit_limit(self.order.len());
         let mut parts = Vec::new();
         let queues = &mut self.queues;
@@ -75,8 +75,8 @@ impl GossipCore {
     pub(super) fn send(&mut self, to: SocketAddr, messages: &[Message]) {
         let mut parts: Vec<Arc<[u8]>> = messages.iter().map(|m| m.encode().into()).collect();
         let used: usize = parts.iter().map(|part| part.len() + PART_OVERHEAD).sum();
-        let mut free = self.datagram_room().saturating_sub(used + COMPOUND_OVERHEAD);
-        parts.extend(self.take_news(&mut free));
+        let mut free = self.datagram_capacity().saturating_sub(used + COMPOUND_OVERHEAD);
+        parts.extend(self.take_broadcasts(&mut free));
         self.put_datagram(to, encode_compound(&parts));
     }
 
@@ -105,7 +105,7 @@ impl GossipCore {
     }
 
     /// Returns whether any other member is alive.
-    pub(super) fn has_company(&self) -> bool {
+    pub(super) fn has_live_peers(&self) -> bool {
         self.peers.values().any(|peer| peer.swim.is_up() && peer.name != self.name)
     }
 

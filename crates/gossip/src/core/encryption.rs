@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 /// Minimum time between two log messages about rejected packets and streams, because the sender controls their number.
-const COMPLAINT_PAUSE: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Encryption settings of a pool.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub struct Encryption {
 
 impl GossipCore {
     /// Returns the number of payload bytes that fit into a datagram.
-    pub(super) fn datagram_room(&self) -> usize {
+    pub(super) fn datagram_capacity(&self) -> usize {
         let seals = self.encryption.as_ref().is_some_and(|encryption| encryption.verify_outgoing);
         DATAGRAM_BYTES_MAX - if seals { SEAL_OVERHEAD } else { 0 }
     }
@@ -74,15 +74,15 @@ impl GossipCore {
 
     /// Rejects a stream: logs the error and returns it as a message for the peer.
     pub(super) fn refuse(&mut self, error: &dyn std::fmt::Display) -> Vec<u8> {
-        self.complain(error);
-        let answer = Message::Error(error.to_string()).encode();
-        self.seal_frame(answer)
+        self.warn_about_peer(error);
+        let response = Message::Error(error.to_string()).encode();
+        self.seal_frame(response)
     }
 
     /// Logs a message about a peer that does not match the settings of this pool.
-    pub(super) fn complain(&mut self, what: &dyn std::fmt::Display) {
-        if self.complained.is_none_or(|told: Time| self.now - told >= COMPLAINT_PAUSE) {
-            self.complained = Some(self.now);
+    pub(super) fn warn_about_peer(&mut self, what: &dyn std::fmt::Display) {
+        if self.last_warning.is_none_or(|logged: Time| self.now - logged >= WARNING_INTERVAL) {
+            self.last_warning = Some(self.now);
             tracing::warn!("refused a gossip peer: {what}");
         } else {
             tracing::debug!("refused a gossip peer: {what}");

@@ -35,7 +35,7 @@ impl GossipCore {
         if let Err(error) = changed {
             return self.answer(query, 0, outcome(Some(&error.to_string())));
         }
-        tracing::info!(verb, asker = query.source, "the gossip keyring was changed");
+        tracing::info!(verb, requester = query.source, "the gossip keyring was changed");
         if self.key_changes.len() >= KEY_CHANGES_MAX {
             return self.answer(query, 0, outcome(Some("too many changes of keys at once; try again")));
         }
@@ -65,12 +65,12 @@ impl GossipCore {
         };
         let all: Vec<String> = encryption.keyring.keys().iter().map(|key| STANDARD.encode(key)).collect();
         let primary = all.first().cloned().unwrap_or_default();
-        for shown in (0..=all.len()).rev() {
-            let message = match shown == all.len() {
+        for count in (0..=all.len()).rev() {
+            let message = match count == all.len() {
                 true => String::new(),
-                false => format!("Truncated key list response, showing first {shown} of {} keys", all.len()),
+                false => format!("Truncated key list response, showing first {count} of {} keys", all.len()),
             };
-            let keys = all[..shown].to_vec();
+            let keys = all[..count].to_vec();
             let payload = SerfMessage::KeyResponse { result: true, message, keys, primary: primary.clone() }.encode();
             let response = SerfMessage::QueryResponse(QueryResponse {
                 ltime: query.ltime,

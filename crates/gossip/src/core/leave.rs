@@ -5,7 +5,7 @@ use super::{CommandError, GossipCore, Leaving, Lifecycle, Output, Timer};
 use crate::member::{PoolEvent, Status};
 use crate::time::Time;
 use crate::wire::serf::{Intent, SerfMessage};
-use crate::wire::swim::{Accusation, Message};
+use crate::wire::swim::{FailureReport, Message};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ impl GossipCore {
 
     /// Completes commands whose broadcasts were sent.
     pub(super) fn check_waits(&mut self) {
-        let (now, alone) = (self.now, !self.has_company());
+        let (now, alone) = (self.now, !self.has_live_peers());
         let queue = &self.queues.intents;
         let over = |id, deadline| alone || now >= deadline || !queue.contains(id);
         let (done, waiting): (Vec<_>, Vec<_>) =
@@ -60,7 +60,7 @@ impl GossipCore {
         self.out.extend(done.into_iter().map(|(node, ..)| Output::ForceLeaveDone { node }));
         if intent_sent {
             self.leave_swim(alone);
-        } else if let Lifecycle::Leaving(Leaving::Obituary(id, end)) = self.life {
+        } else if let Lifecycle::Leaving(Leaving::DeadMessage(id, end)) = self.life {
             if now >= end || !self.queues.swim.contains(id) {
                 self.life = Lifecycle::Leaving(Leaving::Delay);
                 self.arm(self.timing.leave_delay, Timer::Waits);
@@ -79,7 +79,7 @@ impl GossipCore {
     /// node.
     fn leave_swim(&mut self, alone: bool) {
         let (incarnation, name) = (self.me().incarnation, self.name.clone());
-        let dead = Accusation { incarnation, node: name.to_string(), from: name.to_string() };
+        let dead = FailureReport { incarnation, node: name.to_string(), from: name.to_string() };
         let bytes = Message::Dead(dead).encode();
         let now = self.now;
         self.me_mut().set_swim(Swim::Left, now);
@@ -89,7 +89,7 @@ impl GossipCore {
         }
         let id = self.queues.swim.push(Some(name), bytes);
         self.arm_gossip();
-        self.life = Lifecycle::Leaving(Leaving::Obituary(id, now + self.broadcast_deadline()));
+        self.life = Lifecycle::Leaving(Leaving::DeadMessage(id, now + self.broadcast_deadline()));
     }
 
     fn left(&mut self) {

@@ -6,7 +6,7 @@ use crate::limits::{INCARNATION_JUMP_MAX, MEMBERS_MAX, REJOIN_NOTICES_MAX};
 use crate::member::PoolEvent;
 use crate::suspicion::Suspicion;
 use crate::wire::packet::encode_compound;
-use crate::wire::swim::{Accusation, Alive, Message};
+use crate::wire::swim::{Alive, FailureReport, Message};
 use crate::wire::tags::Tags;
 use rand::Rng;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Minimum time between two reports of a name conflict, per member.
 const CONFLICT_PAUSE: Duration = Duration::from_secs(30);
 /// Number of times a new address is announced within the reclaim time.
-const INSISTENCE: u32 = 10;
+const ADDRESS_ANNOUNCEMENTS: u32 = 10;
 
 impl GossipCore {
     pub(super) fn on_alive(&mut self, alive: &Alive) {
@@ -97,8 +97,8 @@ impl GossipCore {
     fn list(&mut self, name: Arc<str>) {
         self.order.push(name);
         let last = self.order.len() - 1;
-        let place = self.rng.random_range(0..=last);
-        self.order.swap(place, last);
+        let position = self.rng.random_range(0..=last);
+        self.order.swap(position, last);
     }
 
     fn on_alive_self(&mut self, alive: &Alive, tags: &Tags) {
@@ -130,10 +130,10 @@ impl GossipCore {
     fn rejoin_from(&mut self, old: &Alive) {
         let me = self.me_mut();
         me.incarnation = old.incarnation.saturating_add(1);
-        let birth = Message::Alive(me.alive()).encode();
+        let alive = Message::Alive(me.alive()).encode();
         let name = self.name.to_string();
-        let obituary = Message::Dead(Accusation { incarnation: old.incarnation, node: name.clone(), from: name });
-        let notice = encode_compound(&[birth.clone(), obituary.encode(), birth]);
+        let dead = Message::Dead(FailureReport { incarnation: old.incarnation, node: name.clone(), from: name });
+        let notice = encode_compound(&[alive.clone(), dead.encode(), alive]);
         let peers: Vec<SocketAddr> = self
             .peers
             .values()
@@ -146,32 +146,32 @@ impl GossipCore {
         }
         let name = self.name.clone();
         self.broadcast_swim(&name, notice);
-        self.insist();
+        self.announce_address();
     }
 
     /// Repeats the announcement of a new address until the reclaim time is over. A HashiCorp agent that considers the
     /// old address dead accepts the new one only after that time, and by then the broadcast would have ended.
-    pub(super) fn insist(&mut self) {
-        if self.insist_until < self.now {
-            self.arm(self.timing.dead_reclaim / INSISTENCE, Timer::Insist);
+    pub(super) fn announce_address(&mut self) {
+        if self.announce_until < self.now {
+            self.arm(self.timing.dead_reclaim / ADDRESS_ANNOUNCEMENTS, Timer::AnnounceAddress);
         }
-        self.insist_until = self.now + self.timing.dead_reclaim + self.timing.dead_reclaim / 2;
+        self.announce_until = self.now + self.timing.dead_reclaim + self.timing.dead_reclaim / 2;
     }
 
-    pub(super) fn insist_again(&mut self) {
-        if self.life == Lifecycle::Alive && self.now <= self.insist_until {
+    pub(super) fn announce_address_again(&mut self) {
+        if self.life == Lifecycle::Alive && self.now <= self.announce_until {
             self.announce_self();
-            self.arm(self.timing.dead_reclaim / INSISTENCE, Timer::Insist);
+            self.arm(self.timing.dead_reclaim / ADDRESS_ANNOUNCEMENTS, Timer::AnnounceAddress);
         }
     }
 
     fn report_conflict(&mut self, name: &str, claimed: SocketAddr) {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(name) else { return };
-        if peer.conflict_told.is_some_and(|told| now - told < CONFLICT_PAUSE) {
+        if peer.conflict_logged.is_some_and(|logged| now - logged < CONFLICT_PAUSE) {
             return;
         }
-        peer.conflict_told = Some(now);
+        peer.conflict_logged = Some(now);
         let known = peer.member();
         tracing::warn!(node = name, known = %known.addr, %claimed, "two nodes have the same name: set another node_name on one of them");
         self.emit(PoolEvent::Conflict { known, claimed });
@@ -181,7 +181,7 @@ impl GossipCore {
     pub(super) fn refute(&mut self, accused: u32) {
         let me = self.me_mut();
         me.incarnation = me.incarnation.max(accused).saturating_add(1);
-        self.awareness.worsen(1);
+        self.awareness.increase(1);
         self.announce_self();
     }
 
@@ -191,7 +191,7 @@ impl GossipCore {
         self.broadcast_swim(&name, bytes);
     }
 
-    pub(super) fn on_suspect(&mut self, suspect: &Accusation) {
+    pub(super) fn on_suspect(&mut self, suspect: &FailureReport) {
         self.tally.suspect += 1;
         let members = self.order.len();
         let now = self.now;
@@ -232,10 +232,10 @@ impl GossipCore {
             return;
         }
         let (incarnation, from) = (peer.incarnation, self.name.to_string());
-        self.on_dead(&Accusation { incarnation, node: name.to_string(), from });
+        self.on_dead(&FailureReport { incarnation, node: name.to_string(), from });
     }
 
-    pub(super) fn on_dead(&mut self, dead: &Accusation) {
+    pub(super) fn on_dead(&mut self, dead: &FailureReport) {
         self.tally.dead += 1;
         let now = self.now;
         let alive = self.life == Lifecycle::Alive;

@@ -9,7 +9,7 @@ mod ids;
 mod keys;
 mod leave;
 mod membership;
-mod own_queries;
+mod outgoing_queries;
 mod peer;
 mod probe;
 mod query;
@@ -19,7 +19,7 @@ mod streams;
 pub use admission::Admission;
 pub use encryption::Encryption;
 pub use keys::KeyChange;
-pub use own_queries::{QueryId, QueryRequest, QueryResponses};
+pub use outgoing_queries::{QueryId, QueryRequest, QueryResponses};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -46,7 +46,7 @@ use crate::wire::swim::Message;
 use crate::wire::tags::Tags;
 use crate::wire::{WireError, packet};
 use ids::NodeIds;
-use own_queries::PendingQuery;
+use outgoing_queries::PendingQuery;
 use peer::{Peer, Swim};
 
 /// Identity of this node.
@@ -103,12 +103,12 @@ pub enum Output {
     },
     /// The leave has been broadcast; the sockets may be closed.
     LeaveDone,
-    /// A query started by [`GossipCore::ask`] has ended.
+    /// A query started by [`GossipCore::send_query`] has ended.
     Answered {
-        /// ID returned by `ask`.
+        /// ID returned by `send_query`.
         query: QueryId,
         /// Responses.
-        answers: QueryResponses,
+        responses: QueryResponses,
     },
     /// Store the keys returned by [`GossipCore::keys`] for the next start, then call [`GossipCore::keys_stored`].
     StoreKeys {
@@ -161,7 +161,7 @@ enum Lifecycle {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Leaving {
     Intent(BroadcastId, Time),
-    Obituary(BroadcastId, Time),
+    DeadMessage(BroadcastId, Time),
     Delay,
 }
 
@@ -173,7 +173,7 @@ enum Timer {
     PushPull,
     Reap,
     Reconnect,
-    Insist,
+    AnnounceAddress,
     ProbeTimeout(u32),
     ProbeEnd(u32),
     Relay(u32),
@@ -231,15 +231,15 @@ pub struct GossipCore {
     encryption: Option<Encryption>,
     key_changes: BTreeMap<KeyChange, Query>,
     next_key_change: u64,
-    complained: Option<Time>,
+    last_warning: Option<Time>,
     probe: Option<probe::Probe>,
     relays: BTreeMap<u32, probe::Relay>,
-    streams: BTreeMap<StreamId, streams::Purpose>,
+    streams: BTreeMap<StreamId, streams::StreamPurpose>,
     next_stream: u64,
     forced: Vec<(String, BroadcastId, Time)>,
     timers: BTreeSet<(Time, Timer)>,
     gossip_armed: bool,
-    insist_until: Time,
+    announce_until: Time,
     out: Vec<Output>,
     changed: bool,
     snapshot: Arc<Vec<Arc<Member>>>,
@@ -284,7 +284,7 @@ impl GossipCore {
             encryption,
             key_changes: BTreeMap::new(),
             next_key_change: 0,
-            complained: None,
+            last_warning: None,
             probe: None,
             relays: BTreeMap::new(),
             streams: BTreeMap::new(),
@@ -292,7 +292,7 @@ impl GossipCore {
             forced: Vec::new(),
             timers: BTreeSet::new(),
             gossip_armed: false,
-            insist_until: Time::ZERO,
+            announce_until: Time::ZERO,
             out: Vec::new(),
             changed: true,
             snapshot: Arc::new(Vec::new()),
@@ -324,7 +324,7 @@ impl GossipCore {
         if !self.allows(from.ip()) {
             return Ok(());
         }
-        let plain = self.open_datagram(bytes).inspect_err(|error| self.complain(error))?;
+        let plain = self.open_datagram(bytes).inspect_err(|error| self.warn_about_peer(error))?;
         let (messages, error) = packet::decode_packet(&plain);
         for message in messages {
             self.on_message(from, message);
@@ -338,9 +338,9 @@ impl GossipCore {
             Message::IndirectPing(ping) => self.on_indirect_ping(from, &ping),
             Message::Ack(ack) => self.on_ack(&ack),
             Message::Nack { seq } => self.on_nack(seq),
-            Message::Suspect(accusation) => self.on_suspect(&accusation),
+            Message::Suspect(report) => self.on_suspect(&report),
             Message::Alive(alive) => self.on_alive(&alive),
-            Message::Dead(accusation) => self.on_dead(&accusation),
+            Message::Dead(report) => self.on_dead(&report),
             Message::User(payload) => self.on_serf(&payload),
             Message::Error(_) => {}
         }
@@ -360,12 +360,12 @@ impl GossipCore {
                 Timer::PushPull => self.push_pull_random(),
                 Timer::Reap => self.reap(),
                 Timer::Reconnect => self.reconnect(),
-                Timer::Insist => self.insist_again(),
+                Timer::AnnounceAddress => self.announce_address_again(),
                 Timer::ProbeTimeout(seq) => self.probe_indirectly(seq),
                 Timer::ProbeEnd(seq) => self.probe_failed(seq),
                 Timer::Relay(seq) => self.relay_silent(seq),
                 Timer::Suspicion(name) => self.suspicion_expired(&name),
-                Timer::QueryAgain(id) => self.ask_again(id),
+                Timer::QueryAgain(id) => self.resend_query(id),
                 Timer::QueryEnd(id) => self.query_expired(id),
                 Timer::Waits => self.check_waits(),
             }
@@ -428,7 +428,7 @@ impl GossipCore {
 
     /// Returns the network coordinate of another member, if it has responded to one of our probes.
     pub fn coordinate_of(&self, name: &str) -> Option<Coordinate> {
-        Some(self.peers.get(name)?.vicinity.as_ref()?.coordinate.clone())
+        Some(self.peers.get(name)?.latency.as_ref()?.coordinate.clone())
     }
 
     /// Returns the statistics since the last call.

@@ -41,8 +41,8 @@ pub(super) struct Peer {
     pub(super) status_ltime: LTime,
     /// Time at which the member failed or left.
     pub(super) gone_since: Time,
-    pub(super) conflict_told: Option<Time>,
-    pub(super) vicinity: Option<Box<LatencySamples>>,
+    pub(super) conflict_logged: Option<Time>,
+    pub(super) latency: Option<Box<LatencySamples>>,
 }
 
 impl Deref for Peer {
@@ -75,8 +75,8 @@ impl Peer {
             suspicion: None,
             status_ltime: 0,
             gone_since: now,
-            conflict_told: None,
-            vicinity: None,
+            conflict_logged: None,
+            latency: None,
         }
     }
 

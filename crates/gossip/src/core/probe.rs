@@ -2,12 +2,12 @@
 //! arrives before the end of the interval (scaled by the health score), the member becomes suspect.
 
 use super::peer::Swim;
-use super::streams::Purpose;
+use super::streams::StreamPurpose;
 use super::{GossipCore, Timer};
 use crate::coordinate::Coordinate;
 use crate::limits::RELAYS_MAX;
 use crate::time::Time;
-use crate::wire::swim::{Accusation, Ack, IndirectPing, Message, Ping};
+use crate::wire::swim::{Ack, FailureReport, IndirectPing, Message, Ping};
 use rand::seq::SliceRandom;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ pub(super) struct Probe {
 /// Ping on behalf of another member.
 #[derive(Debug)]
 pub(super) struct Relay {
-    asker: SocketAddr,
-    asker_seq: u32,
+    requester: SocketAddr,
+    requester_seq: u32,
     nack: bool,
 }
 
@@ -68,7 +68,7 @@ impl GossipCore {
         if swim == Swim::Suspect {
             // Send the suspicion to the suspect first, so that it can refute it with its ack.
             let from = self.name.to_string();
-            messages.push(Message::Suspect(Accusation { incarnation, node: name.to_string(), from }));
+            messages.push(Message::Suspect(FailureReport { incarnation, node: name.to_string(), from }));
         }
         self.probe = Some(Probe {
             seq,
@@ -81,8 +81,8 @@ impl GossipCore {
             stream_answered: false,
         });
         self.send(to, &messages);
-        let patience = self.timing.probe_timeout.min(end - self.now);
-        self.arm(patience, Timer::ProbeTimeout(seq));
+        let timeout = self.timing.probe_timeout.min(end - self.now);
+        self.arm(timeout, Timer::ProbeTimeout(seq));
         self.timers.insert((end, Timer::ProbeEnd(seq)));
     }
 
@@ -108,23 +108,23 @@ impl GossipCore {
         }
         let ping = Message::Ping(Ping { seq, node: name.to_string() }).encode();
         // A stream that outlives the probe would hide a dead host.
-        self.connect(target, ping, end, Purpose::Ping(seq));
+        self.connect(target, ping, end, StreamPurpose::Ping(seq));
     }
 
     pub(super) fn probe_failed(&mut self, seq: u32) {
         let Some(probe) = self.probe.take_if(|probe| probe.seq == seq) else { return };
         self.tally.probed(self.now - probe.sent);
         if probe.nacks_expected > 0 {
-            self.awareness.worsen(probe.nacks_expected.saturating_sub(probe.nacks));
+            self.awareness.increase(probe.nacks_expected.saturating_sub(probe.nacks));
         } else {
-            self.awareness.worsen(1);
+            self.awareness.increase(1);
         }
         if probe.stream_answered {
             return;
         }
         let Some(peer) = self.peers.get(&probe.name) else { return };
         let (incarnation, from) = (peer.incarnation, self.name.to_string());
-        self.on_suspect(&Accusation { incarnation, node: probe.name.to_string(), from });
+        self.on_suspect(&FailureReport { incarnation, node: probe.name.to_string(), from });
     }
 
     pub(super) fn stream_ping_answered(&mut self, seq: u32, answered: u32) {
@@ -153,14 +153,14 @@ impl GossipCore {
                 && let Some(peer) = self.peers.get_mut(&probe.name)
             {
                 let rtt = self.now - probe.sent;
-                let vicinity = peer.vicinity.get_or_insert_default();
+                let latency = peer.latency.get_or_insert_default();
                 let before = self.position.coordinate.clone();
-                self.position.observe(vicinity, other, rtt, &mut self.rng);
+                self.position.observe(latency, other, rtt, &mut self.rng);
                 self.tally.moved(before.distance(&self.position.coordinate));
             }
         } else if let Some(relay) = self.relays.remove(&ack.seq) {
-            let answer = Ack { seq: relay.asker_seq, payload: Vec::new() };
-            self.send(relay.asker, &[Message::Ack(answer)]);
+            let response = Ack { seq: relay.requester_seq, payload: Vec::new() };
+            self.send(relay.requester, &[Message::Ack(response)]);
         }
     }
 
@@ -177,7 +177,7 @@ impl GossipCore {
             return;
         }
         let seq = self.next_sequence();
-        self.relays.insert(seq, Relay { asker: from, asker_seq: ping.seq, nack: ping.nack });
+        self.relays.insert(seq, Relay { requester: from, requester_seq: ping.seq, nack: ping.nack });
         self.send(ping.target, &[Message::Ping(Ping { seq, node: ping.node.clone() })]);
         self.arm(self.timing.probe_timeout, Timer::Relay(seq));
     }
@@ -186,7 +186,7 @@ impl GossipCore {
         if let Some(relay) = self.relays.remove(&seq)
             && relay.nack
         {
-            self.send(relay.asker, &[Message::Nack { seq: relay.asker_seq }]);
+            self.send(relay.requester, &[Message::Nack { seq: relay.requester_seq }]);
         }
     }
 }

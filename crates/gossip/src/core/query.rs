@@ -30,8 +30,8 @@ impl GossipCore {
     pub(super) fn reply_to(&mut self, query: &Query) {
         // Respond to members only, so that this node cannot be used to send traffic to arbitrary hosts. A node that
         // queries its own name may have lost it to a member and is then not a member itself.
-        let asker_known = self.peers.values().any(|peer| peer.addr == query.addr) || self.is_namesake(query);
-        if !asker_known || !query.filters.iter().all(|filter| self.passes(filter)) {
+        let is_sender_known = self.peers.values().any(|peer| peer.addr == query.addr) || self.is_namesake(query);
+        if !is_sender_known || !query.filters.iter().all(|filter| self.passes(filter)) {
             return;
         }
         if query.wants_ack() {
@@ -39,7 +39,7 @@ impl GossipCore {
         }
         match query.name.strip_prefix("_serf_") {
             Some("conflict") => {
-                if let Some(payload) = self.place_of(&query.payload) {
+                if let Some(payload) = self.address_of(&query.payload) {
                     self.answer(query, 0, payload);
                 }
             }
@@ -56,7 +56,7 @@ impl GossipCore {
     }
 
     /// Returns the address at which this node knows another one, as an encoded response.
-    fn place_of(&self, name: &[u8]) -> Option<Vec<u8>> {
+    fn address_of(&self, name: &[u8]) -> Option<Vec<u8>> {
         let name = std::str::from_utf8(name).ok()?;
         let peer = self.peers.get(name).filter(|peer| peer.name != self.name)?;
         Some(SerfMessage::ConflictResponse { name: name.to_owned(), addr: peer.addr }.encode())
@@ -70,11 +70,11 @@ impl GossipCore {
         }
         let response = SerfMessage::QueryResponse(response);
         self.send_serf(query.addr, &response);
-        let (me, asker) = (self.name.clone(), query.addr);
+        let (me, requester) = (self.name.clone(), query.addr);
         let count = usize::from(query.relay_factor.min(RELAY_FACTOR_MAX));
-        let helpers = self.random_peers(count, |p| p.swim.is_up() && p.name != me && p.addr != asker);
+        let helpers = self.random_peers(count, |p| p.swim.is_up() && p.name != me && p.addr != requester);
         let name = query.source.clone();
-        let relayed = SerfMessage::Relay { to: asker, name, message: response.encode() };
+        let relayed = SerfMessage::Relay { to: requester, name, message: response.encode() };
         for helper in helpers {
             self.send_serf(helper, &relayed);
         }

@@ -7,13 +7,13 @@ use crate::limits::STREAMS_MAX;
 use crate::member::Status;
 use crate::time::Time;
 use crate::wire::stream::{Frame, NodeReport, NodeState, PushPull};
-use crate::wire::swim::{Accusation, Message};
+use crate::wire::swim::{FailureReport, Message};
 use rand::Rng;
 use std::net::SocketAddr;
 
 /// Purpose of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum StreamPurpose {
     /// Join requested by a user; the result is reported.
     Join,
     /// Periodic state exchange.
@@ -28,7 +28,7 @@ impl GossipCore {
         self.now = now;
         let state = self.local_state(true);
         let deadline = now + self.timing.stream_timeout;
-        match self.connect(to, Frame::PushPull(state).encode(), deadline, Purpose::Join) {
+        match self.connect(to, Frame::PushPull(state).encode(), deadline, StreamPurpose::Join) {
             Some(stream) => stream,
             None => {
                 let stream = self.new_stream();
@@ -49,7 +49,7 @@ impl GossipCore {
         to: SocketAddr,
         bytes: Vec<u8>,
         deadline: Time,
-        purpose: Purpose,
+        purpose: StreamPurpose,
     ) -> Option<StreamId> {
         if self.streams.len() >= STREAMS_MAX {
             return None;
@@ -67,33 +67,33 @@ impl GossipCore {
         let Some(purpose) = self.streams.remove(&stream) else { return };
         let reply = reply.and_then(|frame| self.open_frame(frame).map_err(|error| error.to_string()));
         match (purpose, reply) {
-            (Purpose::Ping(seq), Ok(Frame::Message(Message::Ack(ack)))) => {
+            (StreamPurpose::Ping(seq), Ok(Frame::Message(Message::Ack(ack)))) => {
                 self.stream_ping_answered(seq, ack.seq);
             }
-            (Purpose::Ping(_), _) => {}
+            (StreamPurpose::Ping(_), _) => {}
             (_, Ok(Frame::PushPull(state))) => {
-                if let Some(objection) = self.objection_to_state(&state) {
-                    self.complain(&objection);
-                    if purpose == Purpose::Join {
-                        self.out.push(Output::Joined { stream, result: Err(objection) });
+                if let Some(rejection_reason) = self.state_rejection_reason(&state) {
+                    self.warn_about_peer(&rejection_reason);
+                    if purpose == StreamPurpose::Join {
+                        self.out.push(Output::Joined { stream, result: Err(rejection_reason) });
                     }
                     return;
                 }
-                self.merge(&state, purpose == Purpose::Join);
-                if purpose == Purpose::Join {
+                self.merge(&state, purpose == StreamPurpose::Join);
+                if purpose == StreamPurpose::Join {
                     self.broadcast_join();
                     self.out.push(Output::Joined { stream, result: Ok(()) });
                 }
             }
-            (Purpose::Join, answer) => {
-                let reason = match answer {
+            (StreamPurpose::Join, response) => {
+                let reason = match response {
                     Ok(Frame::Message(Message::Error(text))) => format!("peer refused: {text}"),
                     Ok(_) => "unexpected response from peer: expected its state".to_owned(),
                     Err(reason) => reason,
                 };
                 self.out.push(Output::Joined { stream, result: Err(reason) });
             }
-            (Purpose::PushPull, _) => {}
+            (StreamPurpose::PushPull, _) => {}
         }
     }
 
@@ -106,12 +106,12 @@ impl GossipCore {
         };
         match frame {
             Frame::PushPull(state) => {
-                if let Some(objection) = self.objection_to_state(&state) {
-                    return Some(self.refuse(&objection));
+                if let Some(rejection_reason) = self.state_rejection_reason(&state) {
+                    return Some(self.refuse(&rejection_reason));
                 }
-                let answer = Frame::PushPull(self.local_state(false)).encode();
+                let response = Frame::PushPull(self.local_state(false)).encode();
                 self.merge(&state, false);
-                Some(self.seal_frame(answer))
+                Some(self.seal_frame(response))
             }
             Frame::Message(Message::Ping(ping)) => {
                 if !ping.node.is_empty() && *ping.node != *self.name {
@@ -140,18 +140,18 @@ impl GossipCore {
         for report in others.into_iter().chain(own) {
             let (incarnation, node) = (report.alive.incarnation, report.alive.node.clone());
             if *node == *self.name && report.alive.addr != self.me().addr {
-                self.insist();
+                self.announce_address();
             }
             match report.state {
                 NodeState::Alive => self.on_alive(&report.alive),
                 NodeState::Left => {
                     let from = node.clone();
-                    self.on_dead(&Accusation { incarnation, node, from });
+                    self.on_dead(&FailureReport { incarnation, node, from });
                 }
                 // A `dead` state from a third party only starts a suspicion, so that the member can refute it.
                 NodeState::Dead | NodeState::Suspect => {
                     let from = self.name.to_string();
-                    self.on_suspect(&Accusation { incarnation, node, from });
+                    self.on_suspect(&FailureReport { incarnation, node, from });
                 }
             }
         }
@@ -170,7 +170,7 @@ impl GossipCore {
     fn push_pull_with(&mut self, to: SocketAddr, join: bool) {
         let bytes = Frame::PushPull(self.local_state(join)).encode();
         let deadline = self.now + self.timing.stream_timeout;
-        self.connect(to, bytes, deadline, Purpose::PushPull);
+        self.connect(to, bytes, deadline, StreamPurpose::PushPull);
     }
 
     /// Tries to reach one failed member from time to time, which heals partitions from both sides.

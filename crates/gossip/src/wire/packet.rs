@@ -15,18 +15,18 @@ pub const PARTS_MAX: usize = 255;
 /// Decodes all messages of a datagram. Skips invalid parts; the error of the first one is returned along with the
 /// readable messages.
 pub fn decode_packet(bytes: &[u8]) -> (Vec<Message>, Option<WireError>) {
-    let mut opened = Opened { messages: Vec::new(), error: None, inflated: 0 };
+    let mut opened = DecodedPacket { messages: Vec::new(), error: None, inflated: 0 };
     opened.open(bytes, 0);
     (opened.messages, opened.error)
 }
 
-struct Opened {
+struct DecodedPacket {
     messages: Vec<Message>,
     error: Option<WireError>,
     inflated: usize,
 }
 
-impl Opened {
+impl DecodedPacket {
     fn open(&mut self, bytes: &[u8], depth: u32) {
         if let Err(error) = self.try_open(bytes, depth) {
             self.error.get_or_insert(error);

@@ -163,7 +163,7 @@ impl SerfMessage {
             kind::QUERY => SerfMessage::Query(decode_query(&mut r)?),
             kind::QUERY_RESPONSE => SerfMessage::QueryResponse(decode_response(&mut r)?),
             kind::CONFLICT_RESPONSE => {
-                let (addr, name) = decode_place(&mut r)?;
+                let (addr, name) = decode_address(&mut r)?;
                 SerfMessage::ConflictResponse { name, addr }
             }
             kind::KEY_REQUEST => SerfMessage::KeyRequest { key: decode_key(&mut r)? },
@@ -353,7 +353,7 @@ fn decode_response(r: &mut Reader<'_>) -> Result<QueryResponse, WireError> {
 }
 
 /// Decodes an address and a name, from a member record or a relay's `net.UDPAddr`.
-fn decode_place(r: &mut Reader<'_>) -> Result<(SocketAddr, String), WireError> {
+fn decode_address(r: &mut Reader<'_>) -> Result<(SocketAddr, String), WireError> {
     let (mut ip, mut port, mut name) = (&[][..], 0, String::new());
     for _ in 0..r.map()? {
         match r.raw()? {
@@ -399,7 +399,7 @@ fn decode_relay(r: &mut Reader<'_>) -> Result<SerfMessage, WireError> {
     let (mut to, mut name) = (None, String::new());
     for _ in 0..r.map()? {
         match r.raw()? {
-            b"DestAddr" => to = Some(decode_place(r)?.0),
+            b"DestAddr" => to = Some(decode_address(r)?.0),
             b"DestName" => name = decode_name(r)?,
             _ => r.skip()?,
         }

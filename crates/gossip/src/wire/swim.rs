@@ -86,7 +86,7 @@ pub struct Ack {
 
 /// Contents of a `suspect` or `dead` message: a node did not respond to `from`, or is known to be dead.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Accusation {
+pub struct FailureReport {
     /// Incarnation that did not respond.
     pub incarnation: u32,
     /// Name of the node.
@@ -120,9 +120,9 @@ pub enum Message {
     Nack {
         seq: u32,
     },
-    Suspect(Accusation),
+    Suspect(FailureReport),
     Alive(Alive),
-    Dead(Accusation),
+    Dead(FailureReport),
     /// Serf message.
     User(Vec<u8>),
     /// Error message, in streams only.
@@ -139,9 +139,9 @@ impl Message {
             kind::INDIRECT_PING => Message::IndirectPing(decode_indirect(&mut reader)?),
             kind::ACK => Message::Ack(decode_ack(&mut reader)?),
             kind::NACK => Message::Nack { seq: decode_ack(&mut reader)?.seq },
-            kind::SUSPECT => Message::Suspect(decode_accusation(&mut reader)?),
+            kind::SUSPECT => Message::Suspect(decode_failure_report(&mut reader)?),
             kind::ALIVE => Message::Alive(decode_node(&mut reader)?.0),
-            kind::DEAD => Message::Dead(decode_accusation(&mut reader)?),
+            kind::DEAD => Message::Dead(decode_failure_report(&mut reader)?),
             kind::USER => Message::User(body.to_vec()),
             kind::ERROR => Message::Error(decode_error(&mut reader)?),
             other => return Err(WireError::UnknownMessage(other)),
@@ -174,8 +174,8 @@ impl Message {
                 w.map(1).text("SeqNo").unsigned((*seq).into());
                 w.finish()
             }
-            Message::Suspect(accusation) => encode_accusation(kind::SUSPECT, accusation),
-            Message::Dead(accusation) => encode_accusation(kind::DEAD, accusation),
+            Message::Suspect(report) => encode_failure_report(kind::SUSPECT, report),
+            Message::Dead(report) => encode_failure_report(kind::DEAD, report),
             Message::Alive(alive) => {
                 let mut w = Writer::message(kind::ALIVE);
                 w.map(6);
@@ -197,10 +197,10 @@ impl Message {
     }
 }
 
-fn encode_accusation(kind: u8, accusation: &Accusation) -> Vec<u8> {
+fn encode_failure_report(kind: u8, report: &FailureReport) -> Vec<u8> {
     let mut w = Writer::message(kind);
-    w.map(3).text("Incarnation").unsigned(accusation.incarnation.into());
-    w.text("Node").text(&accusation.node).text("From").text(&accusation.from);
+    w.map(3).text("Incarnation").unsigned(report.incarnation.into());
+    w.text("Node").text(&report.node).text("From").text(&report.from);
     w.finish()
 }
 
@@ -263,17 +263,17 @@ fn decode_error(r: &mut Reader<'_>) -> Result<String, WireError> {
     Ok(text)
 }
 
-fn decode_accusation(r: &mut Reader<'_>) -> Result<Accusation, WireError> {
-    let mut accusation = Accusation { incarnation: 0, node: String::new(), from: String::new() };
+fn decode_failure_report(r: &mut Reader<'_>) -> Result<FailureReport, WireError> {
+    let mut report = FailureReport { incarnation: 0, node: String::new(), from: String::new() };
     for _ in 0..r.map()? {
         match r.raw()? {
-            b"Incarnation" => accusation.incarnation = r.u32()?,
-            b"Node" => accusation.node = decode_name(r)?,
-            b"From" => accusation.from = decode_name(r)?,
+            b"Incarnation" => report.incarnation = r.u32()?,
+            b"Node" => report.node = decode_name(r)?,
+            b"From" => report.from = decode_name(r)?,
             _ => r.skip()?,
         }
     }
-    if accusation.node.is_empty() { Err(WireError::EmptyName) } else { Ok(accusation) }
+    if report.node.is_empty() { Err(WireError::EmptyName) } else { Ok(report) }
 }
 
 /// Decodes a node of an `alive` message or of a push/pull. Also returns the raw push/pull state.

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 const FILES: [&str; 4] = ["serf", "serf-plain", "serf-encrypted", "consul-1.8.7"];
-const KEPT_PER_LABEL: usize = 3;
+const SAMPLES_PER_LABEL: usize = 3;
 
 fn path(file: &str) -> PathBuf {
     Path::new("tests/golden").join(format!("{file}.hex"))
@@ -116,7 +116,7 @@ fn update(file: &str) {
         let label = label(transport, &from_hex(hex));
         let count = counts.entry(format!("{transport} {label}")).or_default();
         *count += 1;
-        if *count <= KEPT_PER_LABEL {
+        if *count <= SAMPLES_PER_LABEL {
             lines.push(format!("{transport} {label} {hex}\n"));
         }
     }

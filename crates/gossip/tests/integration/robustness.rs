@@ -164,13 +164,13 @@ fn the_member_table_is_bounded() {
 
 #[test]
 fn a_forged_dead_message_is_refuted() {
-    use gossip::wire::swim::{Accusation, Message};
+    use gossip::wire::swim::{FailureReport, Message};
     let mut core = core();
     let from: SocketAddr = "10.0.0.1:1".parse().unwrap();
     let name = "s1".to_owned();
     for forged in [
-        Message::Dead(Accusation { incarnation: 7, node: name.clone(), from: name.clone() }),
-        Message::Suspect(Accusation { incarnation: u32::MAX, node: name, from: "x".into() }),
+        Message::Dead(FailureReport { incarnation: 7, node: name.clone(), from: name.clone() }),
+        Message::Suspect(FailureReport { incarnation: u32::MAX, node: name, from: "x".into() }),
     ] {
         core.on_datagram(Time::ZERO, from, &forged.encode()).unwrap();
         assert_eq!(core.local().status, gossip::Status::Alive);

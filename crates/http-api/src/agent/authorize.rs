@@ -10,7 +10,7 @@ use crate::reply::Failure;
 
 /// Authorizes registering a service, which requires permission for it and for a service that it replaces.
 pub async fn service_register(call: &Call<'_>, spec: &ServiceSpec) -> Result<(), Failure> {
-    if !call.state.rights.is_enabled() {
+    if !call.state.acl_resolver.is_enabled() {
         return Ok(());
     }
     let caller = call.caller().await?;
@@ -24,7 +24,7 @@ pub async fn service_register(call: &Call<'_>, spec: &ServiceSpec) -> Result<(),
 
 /// Authorizes changing or removing a registered service.
 pub async fn service(call: &Call<'_>, id: &ServiceId) -> Result<(), Failure> {
-    if !call.state.rights.is_enabled() {
+    if !call.state.acl_resolver.is_enabled() {
         return Ok(());
     }
     let caller = call.caller().await?;
@@ -40,7 +40,7 @@ fn name_of(call: &Call<'_>, id: &str) -> Option<String> {
 /// Authorizes registering a check, which requires permission for its service or the node, and for a check that it
 /// replaces.
 pub async fn check_register(call: &Call<'_>, spec: &StandaloneCheckSpec) -> Result<(), Failure> {
-    if !call.state.rights.is_enabled() {
+    if !call.state.acl_resolver.is_enabled() {
         return Ok(());
     }
     let caller = call.caller().await?;
@@ -57,7 +57,7 @@ pub async fn check_register(call: &Call<'_>, spec: &StandaloneCheckSpec) -> Resu
 
 /// Authorizes changing or removing a registered check.
 pub async fn check(call: &Call<'_>, id: &CheckId) -> Result<(), Failure> {
-    if !call.state.rights.is_enabled() {
+    if !call.state.acl_resolver.is_enabled() {
         return Ok(());
     }
     let caller = call.caller().await?;
@@ -72,7 +72,7 @@ fn check_of(call: &Call<'_>, id: &str) -> Option<HealthCheck> {
 fn require_check(call: &Call<'_>, caller: &Caller, service: Option<&str>) -> Result<(), Failure> {
     let (resource, name) = match service {
         Some(service) => (Resource::Service, service),
-        None => (Resource::Node, call.state.rights.node().as_str()),
+        None => (Resource::Node, call.state.acl_resolver.node().as_str()),
     };
     Ok(caller.require(resource, name, Level::Write)?)
 }

@@ -3,9 +3,9 @@
 use filter::{Filter, JsonRow, Schema};
 use local::{Source, StandaloneCheckSpec};
 use model::{CheckId, Json};
-use server::acl::rows::sees;
+use server::acl::rows::can_read;
 
-use super::shapes::{CheckBody, STANDALONE_CHECK, UPDATE, Update};
+use super::body_schemas::{CheckBody, STANDALONE_CHECK, UPDATE, Update};
 use super::{authorize, registered, tail_text};
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
@@ -41,17 +41,17 @@ pub async fn checks(call: &Call<'_>) -> Answer {
     let caller = call.caller().await?;
     let filter = filter_of(call, &filter::CHECK, "")?;
     call.state.agent.local.with_registry(|registry| {
-        let mut shown = serde_json::Map::new();
+        let mut rendered = serde_json::Map::new();
         for (id, entry) in registry.checks() {
-            if !sees(&caller, &entry.check.node, &entry.check.service_name) {
+            if !can_read(&caller, &entry.check.node, &entry.check.service_name) {
                 continue;
             }
             let row = serde_json::to_value(&*entry.check).map_err(|error| Failure::internal(error.to_string()))?;
             if filter.as_ref().is_none_or(|filter| filter.takes(&row)) {
-                shown.insert(id.to_string(), row);
+                rendered.insert(id.to_string(), row);
             }
         }
-        Reply::json_of(&shown)
+        Reply::json_of(&rendered)
     })
 }
 

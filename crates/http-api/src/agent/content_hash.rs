@@ -128,7 +128,7 @@ const SERVICE: Shape = (
 /// returned by the agent.
 #[must_use]
 pub fn content_hash(service: &NodeService, proxy: Option<&Json>, connect: Option<&Json>) -> String {
-    let shown = json!({
+    let rendered = json!({
         "Kind": service.kind,
         "ID": service.id,
         "Service": service.service,
@@ -144,7 +144,7 @@ pub fn content_hash(service: &NodeService, proxy: Option<&Json>, connect: Option
         "Proxy": proxy,
         "Connect": connect,
     });
-    format!("{:x}", of(Struct(&SERVICE), &shown))
+    format!("{:x}", of(Struct(&SERVICE), &rendered))
 }
 
 /// Returns the 64-bit FNV-1 hash (Fowler, Noll, Vo).

@@ -139,8 +139,8 @@ pub async fn join(call: &Call<'_>) -> Answer {
         return Err(Failure::internal("this agent is not in the WAN pool: only servers are, when WAN gossip is on"));
     };
     if address.is_empty() {
-        let why = multi_error(&["Failed to resolve : lookup : no such host"]);
-        return Err(Failure::internal(why));
+        let reason = multi_error(&["Failed to resolve : lookup : no such host"]);
+        return Err(Failure::internal(reason));
     }
     let context = &call.state.agent;
     let resolver = if is_wan(call) { &context.wan_resolver } else { &context.resolver };

@@ -1,13 +1,13 @@
 //! `/v1/agent`: the contacted agent, its members, services and checks.
 
 mod authorize;
+mod body_schemas;
 mod checks;
 mod content_hash;
 mod context;
 mod membership;
 mod metrics;
 mod services;
-mod shapes;
 #[cfg(test)]
 mod tests;
 mod views;
@@ -37,9 +37,9 @@ impl From<LocalError> for Failure {
 
 /// Decodes a body as a service definition and as a check definition, for fuzzing.
 pub fn read_definitions(body: &[u8]) {
-    let _ = decode::<ServiceSpec>(body, &shapes::SERVICE);
-    let _ = decode::<shapes::CheckBody>(body, &shapes::STANDALONE_CHECK);
-    let _ = decode::<shapes::Update>(body, &shapes::UPDATE);
+    let _ = decode::<ServiceSpec>(body, &body_schemas::SERVICE);
+    let _ = decode::<body_schemas::CheckBody>(body, &body_schemas::STANDALONE_CHECK);
+    let _ = decode::<body_schemas::Update>(body, &body_schemas::UPDATE);
 }
 
 /// Returns the empty response to a successful change.
@@ -50,7 +50,7 @@ fn done() -> Answer {
 /// Returns the response to a changed registration, after it was written to the catalog if the servers are reachable, so
 /// that subsequent reads of the catalog include it.
 async fn registered(call: &Call<'_>) -> Answer {
-    call.state.agent.local.catalog_told().await;
+    call.state.agent.local.wait_for_sync().await;
     done()
 }
 

@@ -9,7 +9,7 @@ use local::{Registry, ServiceSpec, Source};
 use model::{HealthCheck, NodeService, ServiceId, Token};
 use tokio::time::Instant;
 
-use super::shapes::SERVICE;
+use super::body_schemas::SERVICE;
 use super::views::{HealthView, ServiceView, aggregate, check_of_health};
 use super::{authorize, enable_of, registered, tail_text};
 use crate::extract::Call;
@@ -30,7 +30,7 @@ pub async fn services(call: &Call<'_>) -> Answer {
     let filter =
         super::checks::filter_of(call, &filter::NODE_SERVICE, "Failed to create boolean expression evaluator: ")?;
     call.state.agent.local.with_registry(|registry| {
-        let mut shown = serde_json::Map::new();
+        let mut rendered = serde_json::Map::new();
         for (id, entry) in registry.services() {
             if !caller.allows(Resource::Service, &*entry.service.service, Level::Read) {
                 continue;
@@ -38,10 +38,10 @@ pub async fn services(call: &Call<'_>) -> Answer {
             let view = serde_json::to_value(ServiceView::new(&entry.service, &call.state.datacenter))
                 .map_err(|error| Failure::internal(error.to_string()))?;
             if filter.as_ref().is_none_or(|filter| filter.takes(&view)) {
-                shown.insert(id.to_string(), view);
+                rendered.insert(id.to_string(), view);
             }
         }
-        Reply::json_of(&shown)
+        Reply::json_of(&rendered)
     })
 }
 

@@ -12,7 +12,7 @@ use crate::control::ControlRequest;
 use crate::dispatch::answer;
 use crate::standalone::StandaloneAgent;
 
-async fn ask(state: &Arc<HttpState>, method: &str, path: &str, body: &str) -> (u16, String) {
+async fn send_request(state: &Arc<HttpState>, method: &str, path: &str, body: &str) -> (u16, String) {
     let request = Request::builder()
         .method(method)
         .uri(format!("/v1/agent/{path}"))
@@ -26,7 +26,7 @@ async fn ask(state: &Arc<HttpState>, method: &str, path: &str, body: &str) -> (u
 }
 
 /// Sequence of requests with the responses of Consul 1.8.7.
-const STORY: &[(&str, &str, &str, u16, &str)] = &[
+const EXCHANGES: &[(&str, &str, &str, u16, &str)] = &[
     ("PUT", "service/register", "", 400, "Request decode failed: EOF"),
     ("PUT", "service/register", "{}", 400, "Missing service name"),
     (
@@ -129,26 +129,28 @@ const STORY: &[(&str, &str, &str, u16, &str)] = &[
 #[tokio::test]
 async fn the_agent_endpoints_respond_like_consul() {
     let agent = StandaloneAgent::start().await;
-    for (method, path, body, status, text) in STORY {
-        let answer = ask(&agent.state, method, path, body).await;
-        assert_eq!(answer, (*status, (*text).to_owned()), "{method} {path} {body}");
+    for (method, path, body, status, text) in EXCHANGES {
+        let response = send_request(&agent.state, method, path, body).await;
+        assert_eq!(response, (*status, (*text).to_owned()), "{method} {path} {body}");
     }
 }
 
 #[tokio::test]
 async fn a_hash_query_waits_for_a_change_of_the_service() {
     let agent = StandaloneAgent::start().await;
-    ask(&agent.state, "PUT", "service/register", r#"{"Name":"web","Port":1}"#).await;
-    let (_, before) = ask(&agent.state, "GET", "service/web", "").await;
+    send_request(&agent.state, "PUT", "service/register", r#"{"Name":"web","Port":1}"#).await;
+    let (_, before) = send_request(&agent.state, "GET", "service/web", "").await;
     let after = before.split(r#""ContentHash":""#).nth(1).expect("a hash");
     let hash = after.split('"').next().expect("its end").to_owned();
-    let (_, same) = ask(&agent.state, "GET", &format!("service/web?hash={hash}&wait=10ms"), "").await;
+    let (_, same) = send_request(&agent.state, "GET", &format!("service/web?hash={hash}&wait=10ms"), "").await;
     assert_eq!(same, before);
 
     let state = Arc::clone(&agent.state);
     let waiting =
-        tokio::spawn(async move { ask(&state, "GET", &format!("service/web?hash={hash}&wait=60s"), "").await });
-    ask(&agent.state, "PUT", "service/register", r#"{"Name":"web","Port":2}"#).await;
+        tokio::spawn(
+            async move { send_request(&state, "GET", &format!("service/web?hash={hash}&wait=60s"), "").await },
+        );
+    send_request(&agent.state, "PUT", "service/register", r#"{"Name":"web","Port":2}"#).await;
     let (_, after) = tokio::time::timeout(Duration::from_secs(10), waiting).await.expect("woken").expect("answered");
     assert!(after.contains(r#""Port":2"#), "{after}");
 }
@@ -156,19 +158,19 @@ async fn a_hash_query_waits_for_a_change_of_the_service() {
 #[tokio::test]
 async fn self_and_members_identify_the_agent() {
     let agent = StandaloneAgent::start().await;
-    let (status, text) = ask(&agent.state, "GET", "self", "").await;
+    let (status, text) = send_request(&agent.state, "GET", "self", "").await;
     assert_eq!(status, 200);
-    let shown: serde_json::Value = serde_json::from_str(&text).expect("JSON");
-    assert_eq!(shown["Config"]["Version"], model::version::CONSUL_API_VERSION);
-    assert_eq!(shown["Config"]["NodeName"], "n1");
-    assert_eq!(shown["Member"]["Tags"]["role"], "node");
-    assert_eq!(shown["Stats"]["agent"]["services"], "0");
-    assert_eq!(shown["Stats"]["serf_lan"]["members"], "1");
-    let (_, text) = ask(&agent.state, "GET", "members", "").await;
+    let rendered: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+    assert_eq!(rendered["Config"]["Version"], model::version::CONSUL_API_VERSION);
+    assert_eq!(rendered["Config"]["NodeName"], "n1");
+    assert_eq!(rendered["Member"]["Tags"]["role"], "node");
+    assert_eq!(rendered["Stats"]["agent"]["services"], "0");
+    assert_eq!(rendered["Stats"]["serf_lan"]["members"], "1");
+    let (_, text) = send_request(&agent.state, "GET", "members", "").await;
     let members: Vec<model::AgentMember> = serde_json::from_str(&text).expect("members");
     assert_eq!(members.len(), 1);
     assert_eq!((members[0].name.as_str(), members[0].status), ("n1", 1));
-    assert_eq!(ask(&agent.state, "GET", "members?wan=1", "").await, (200, "[]".to_owned()));
+    assert_eq!(send_request(&agent.state, "GET", "members?wan=1", "").await, (200, "[]".to_owned()));
 }
 
 #[tokio::test]
@@ -176,15 +178,15 @@ async fn leave_and_reload_are_sent_to_the_agent() {
     let mut agent = StandaloneAgent::start().await;
     let state = Arc::clone(&agent.state);
     let asked = tokio::spawn(async move {
-        let refused = ask(&state, "PUT", "reload", "").await;
-        (refused, ask(&state, "PUT", "leave", "").await)
+        let refused = send_request(&state, "PUT", "reload", "").await;
+        (refused, send_request(&state, "PUT", "leave", "").await)
     });
     match agent.control.recv().await {
-        Some(ControlRequest::Reload(answer)) => answer.send(Err("bad".to_owned())).expect("still waiting"),
+        Some(ControlRequest::Reload(response)) => response.send(Err("bad".to_owned())).expect("still waiting"),
         other => panic!("not a reload: {other:?}"),
     }
     match agent.control.recv().await {
-        Some(ControlRequest::Leave(answer)) => answer.send(()).expect("still waiting"),
+        Some(ControlRequest::Leave(response)) => response.send(()).expect("still waiting"),
         other => panic!("not a leave: {other:?}"),
     }
     let (refused, left) = asked.await.expect("answered");

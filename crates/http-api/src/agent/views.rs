@@ -59,7 +59,7 @@ impl<'a> ServiceView<'a> {
             weights: service.weights,
             enable_tag_override: service.enable_tag_override,
             content_hash: None,
-            proxy: (service.kind == CONNECT_PROXY || service.is_gateway()).then(|| shown_proxy(&service.proxy)),
+            proxy: (service.kind == CONNECT_PROXY || service.is_gateway()).then(|| proxy_json(&service.proxy)),
             connect: service.connect.as_object().filter(|fields| !fields.is_empty()).map(|_| &service.connect),
             datacenter,
             locality: service.locality.as_ref(),
@@ -76,7 +76,7 @@ impl<'a> ServiceView<'a> {
 }
 
 /// Returns the proxy settings in the format of the agent, which omits missing upstream fields, unlike the catalog.
-fn shown_proxy(proxy: &Json) -> Json {
+fn proxy_json(proxy: &Json) -> Json {
     let mut proxy = proxy.clone();
     for upstream in proxy.get_mut("Upstreams").and_then(Json::as_array_mut).into_iter().flatten() {
         if let Json::Object(fields) = upstream {

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use super::super::sockets::bind;
 use super::*;
 
-const WAITS: Waits = Waits { head: Duration::from_secs(30), stop: Duration::from_millis(400) };
+const WAITS: Timeouts = Timeouts { head: Duration::from_secs(30), stop: Duration::from_millis(400) };
 
 struct Running {
     address: SocketAddr,
@@ -17,7 +17,7 @@ struct Running {
     ended: tokio::task::JoinHandle<io::Result<()>>,
 }
 
-fn start(router: Router, per_client_max: usize, waits: Waits) -> Running {
+fn start(router: Router, per_client_max: usize, waits: Timeouts) -> Running {
     let listeners = bind(&["127.0.0.1:0".parse().expect("an address")], None).expect("a free port");
     let address = listeners[0].local_addr().expect("bound");
     let stop = CancellationToken::new();
@@ -73,13 +73,13 @@ async fn an_answer_arrives_although_the_request_was_not_read() {
     let head = b"PUT /refuse HTTP/1.1\r\nHost: x\r\nContent-Length: 2000000\r\n\r\n";
     let mut stream = connect(running.address, head).await;
     stream.write_all(&vec![b'x'; 2_000_000]).await.expect("what nobody wants is still taken");
-    let answer = read_all(stream).await;
-    assert!(answer.starts_with("HTTP/1.1 200 ") && answer.ends_with("no"), "{answer}");
+    let response = read_all(stream).await;
+    assert!(response.starts_with("HTTP/1.1 200 ") && response.ends_with("no"), "{response}");
 }
 
 #[tokio::test]
 async fn a_client_with_an_incomplete_request_head_is_disconnected() {
-    let running = start(ok_router(), 0, Waits { head: Duration::from_millis(200), ..WAITS });
+    let running = start(ok_router(), 0, Timeouts { head: Duration::from_millis(200), ..WAITS });
     let begun = Instant::now();
     let stream = connect(running.address, b"GET /ok HTTP/1.1\r\nHost:").await;
     read_all(stream).await;

@@ -5,7 +5,7 @@ use http::StatusCode;
 use model::EntryKind;
 use server::request::{MeshQuery, MeshWrite};
 
-use super::ask;
+use super::send_request;
 use crate::decode::decode_any;
 use crate::extract::{Call, parse_u64};
 use crate::reply::{Answer, Failure, Reply};
@@ -39,11 +39,11 @@ pub async fn get(call: &mut Call<'_>) -> Answer {
     let kind_of = |text: &str| text.parse::<EntryKind>().map_err(|error| Failure::internal(error.to_string()));
     let Some((kind, name)) = path.split_once('/') else {
         let kind = if path.is_empty() { None } else { Some(kind_of(&path)?) };
-        let (meta, reply) = ask(call, MeshQuery::ConfigEntries { kind }).await?;
+        let (meta, reply) = send_request(call, MeshQuery::ConfigEntries { kind }).await?;
         return Ok(reply.unwrap_or_else(|| Reply::json(Bytes::from_static(b"[]"))).with_read(&meta));
     };
     let query = MeshQuery::ConfigEntry { kind: kind_of(kind)?, name: name.to_owned() };
-    let (meta, reply) = ask(call, query).await?;
+    let (meta, reply) = send_request(call, query).await?;
     let missing = || {
         let text = format!("Config entry not found for \"{kind}\" / \"{name}\"");
         Reply::text(StatusCode::NOT_FOUND, text)

@@ -6,7 +6,7 @@ use model::{CaRoot, Json};
 use server::request::{CaChange, MeshQuery, MeshWrite, Query};
 use tokio::time::Instant;
 
-use super::{ask, read_json};
+use super::{read_json, send_request};
 use crate::decode::{Shape, Struct, alias, decode, field};
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
@@ -29,7 +29,7 @@ pub async fn roots(call: &mut Call<'_>) -> Answer {
     if call.query.text("pem") == "true" {
         return certificates(call).await;
     }
-    let (meta, reply) = ask(call, MeshQuery::CaRoots).await?;
+    let (meta, reply) = send_request(call, MeshQuery::CaRoots).await?;
     let reply = reply.ok_or_else(|| Failure::internal(DISABLED))?;
     Ok(reply.with_read(&meta))
 }
@@ -51,13 +51,13 @@ async fn certificates(call: &Call<'_>) -> Answer {
 /// Returns the roots from the agent's cache.
 pub async fn agent_roots(call: &mut Call<'_>) -> Answer {
     require(call).await?;
-    call.kept_read(call.read_options_of_all()?, Query::Mesh(MeshQuery::CaRoots)).await
+    call.always_cached_read(call.read_options_of_all()?, Query::Mesh(MeshQuery::CaRoots)).await
 }
 
 /// Returns the configuration of the certificate authority.
 pub async fn configuration(call: &mut Call<'_>) -> Answer {
     require(call).await?;
-    let (_, reply) = ask(call, MeshQuery::CaConfiguration).await?;
+    let (_, reply) = send_request(call, MeshQuery::CaConfiguration).await?;
     reply.ok_or_else(|| Failure::internal(DISABLED))
 }
 
@@ -97,7 +97,7 @@ pub async fn leaf(call: &mut Call<'_>) -> Answer {
     let (resource, level) = (::acl::Resource::Service, ::acl::Level::Write);
     if !call.caller().await?.allows(resource, &service, level) {
         // The proxy of a new service asks as soon as it is allowed to.
-        call.state.rights.recheck(&token).await?.require(resource, &service, level)?;
+        call.state.acl_resolver.recheck(&token).await?.require(resource, &service, level)?;
     }
     if service.contains('/') {
         let roots = known(call).await?.ok_or_else(|| Failure::internal(DISABLED))?;

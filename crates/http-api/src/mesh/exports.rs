@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 use server::request::{MeshQuery, MeshWrite};
 
-use super::{ask, read_json};
+use super::{read_json, send_request};
 use crate::decode::{Shape, Struct, decode, field};
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
@@ -20,7 +20,7 @@ const ATTEMPTS_MAX: usize = 5;
 
 /// Lists the services that are exported to other clusters, or imported from them.
 pub async fn list(call: &mut Call<'_>, query: MeshQuery) -> Answer {
-    let (meta, reply) = ask(call, query).await?;
+    let (meta, reply) = send_request(call, query).await?;
     let reply = reply.ok_or_else(|| Failure::internal("the server did not return a list of services"))?;
     Ok(reply.with_read(&meta))
 }
@@ -68,10 +68,10 @@ pub async fn assign_virtual_ips(call: &mut Call<'_>) -> Answer {
         let taken_from = holders.iter().map(|name| ServiceName::from(name.as_str())).collect();
         let change = VirtualIpChange { service: service.clone(), addresses: addresses.clone(), taken_from };
         if call.write_in(call.query.text("dc"), MeshWrite::AssignVirtualIps(change).into()).await? {
-            let shown: Vec<Json> =
+            let rendered: Vec<Json> =
                 holders.iter().map(|name| json!({"ServiceName": {"Name": name}, "Peer": ""})).collect();
-            let shown = if shown.is_empty() { Json::Null } else { Json::Array(shown) };
-            return Reply::json_of(&json!({"Found": true, "UnassignedFrom": shown}));
+            let rendered = if rendered.is_empty() { Json::Null } else { Json::Array(rendered) };
+            return Reply::json_of(&json!({"Found": true, "UnassignedFrom": rendered}));
         }
     }
     Err(Failure::internal("other requests assign the same addresses at the same time; try again"))

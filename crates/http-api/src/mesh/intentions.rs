@@ -9,7 +9,7 @@ use serde_json::json;
 use server::request::{IntentionCheck, MeshQuery, MeshWrite};
 use uuid::Uuid;
 
-use super::{ask, read_json};
+use super::{read_json, send_request};
 use crate::decode::{Shape, Struct, decode, field};
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
@@ -46,8 +46,8 @@ static INTENTION: Struct = Struct {
     opaque: false,
     finish: Some(|intention| {
         // Ignore the fields that the servers set.
-        for made in ["Hash", "CreatedAt", "UpdatedAt", "Precedence", "CreateIndex", "ModifyIndex"] {
-            intention.remove(made);
+        for created in ["Hash", "CreatedAt", "UpdatedAt", "Precedence", "CreateIndex", "ModifyIndex"] {
+            intention.remove(created);
         }
     }),
 };
@@ -73,7 +73,7 @@ fn read_permissions(intention: &Intention) -> Result<Json, String> {
 
 /// Returns all intentions.
 pub async fn list(call: &mut Call<'_>) -> Answer {
-    let (meta, reply) = ask(call, MeshQuery::Intentions).await.map_err(Failure::with_read_headers)?;
+    let (meta, reply) = send_request(call, MeshQuery::Intentions).await.map_err(Failure::with_read_headers)?;
     let reply = reply.ok_or_else(|| Failure::internal("the server has no list of intentions"))?;
     Ok(reply.with_read(&meta))
 }
@@ -100,7 +100,7 @@ fn id_of(call: &Call<'_>) -> Option<String> {
 /// Returns one intention.
 pub async fn get(call: &mut Call<'_>) -> Answer {
     let id = id_of(call).ok_or_else(|| Failure::bad_request(format!("Bad request: {BAD_ID}")))?;
-    let (_, reply) = ask(call, MeshQuery::Intention { id }).await?;
+    let (_, reply) = send_request(call, MeshQuery::Intention { id }).await?;
     reply.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, "Intention not found"))
 }
 
@@ -140,7 +140,7 @@ fn exact_ends(call: &Call<'_>) -> Result<(String, String), Failure> {
 /// Returns the intention between two services.
 pub async fn get_exact(call: &mut Call<'_>) -> Answer {
     let (source, destination) = exact_ends(call)?;
-    let (meta, reply) = ask(call, MeshQuery::ExactIntention { source, destination }).await?;
+    let (meta, reply) = send_request(call, MeshQuery::ExactIntention { source, destination }).await?;
     let missing = || Reply::text(StatusCode::NOT_FOUND, "Intention not found");
     Ok(reply.unwrap_or_else(missing).with_read(&meta))
 }
@@ -195,7 +195,7 @@ pub async fn matching(call: &mut Call<'_>) -> Answer {
     for name in &names {
         split_name(name)?;
     }
-    let (_, reply) = ask(call, MeshQuery::IntentionMatch { side, names }).await?;
+    let (_, reply) = send_request(call, MeshQuery::IntentionMatch { side, names }).await?;
     reply.ok_or_else(|| Failure::internal("the server has no list of intentions"))
 }
 

@@ -14,7 +14,7 @@ use super::extract::Call;
 use super::reply::{Failure, Reply};
 
 /// Reads an object. Returns `None` if it does not exist.
-async fn ask(call: &Call<'_>, query: MeshQuery) -> Result<(ReadMeta, Option<Reply>), Failure> {
+async fn send_request(call: &Call<'_>, query: MeshQuery) -> Result<(ReadMeta, Option<Reply>), Failure> {
     call.document(Query::Mesh(query)).await
 }
 

@@ -23,7 +23,7 @@ use super::script::status_of;
 /// Default address of the Docker daemon; `DOCKER_HOST` overrides it.
 pub const HOST_DEFAULT: &str = "unix:///var/run/docker.sock";
 /// Maximum size of a response in bytes, except for output.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// Header size of a chunk of output: stream, three zeros, length.
 const PIECE_HEAD_BYTES: usize = 8;
 
@@ -40,7 +40,7 @@ async fn execute(host: &str, container: &str, args: &[String], limit: usize) -> 
     let create = json!({ "AttachStdin": false, "AttachStdout": true, "AttachStderr": true, "Tty": false, "Cmd": args });
     let failed = |reason: String| format!("create exec failed for container {container}: {reason}");
     let path = format!("/containers/{}/exec", escaped(container));
-    let created = daemon.ask(Method::POST, &path, create).await.map_err(failed)?;
+    let created = daemon.send_request(Method::POST, &path, create).await.map_err(failed)?;
     let id = created["Id"].as_str().map(str::to_owned).ok_or_else(|| failed("the answer has no Id".to_owned()))?;
 
     let failed = |reason: String| format!("start exec failed for container {container}: {reason}");
@@ -48,7 +48,8 @@ async fn execute(host: &str, container: &str, args: &[String], limit: usize) -> 
     let output = daemon.output(&format!("/exec/{}/start", escaped(&id)), start, limit).await.map_err(failed)?;
 
     let failed = |reason: String| format!("inspect exec failed for container {container}: {reason}");
-    let ended = daemon.ask(Method::GET, &format!("/exec/{}/json", escaped(&id)), Json::Null).await.map_err(failed)?;
+    let ended =
+        daemon.send_request(Method::GET, &format!("/exec/{}/json", escaped(&id)), Json::Null).await.map_err(failed)?;
     let code = ended["ExitCode"].as_i64().ok_or_else(|| failed("the response has no ExitCode".to_owned()))?;
     Ok(Outcome { status: status_of(i32::try_from(code).ok()), output: output.into_noted_text() })
 }
@@ -103,14 +104,14 @@ impl Daemon<'_> {
             return Ok((response, driver));
         }
         let status = response.status().as_u16();
-        let answer = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
-        let text = answer.map(|body| String::from_utf8_lossy(&body.to_bytes()).trim().to_owned());
+        let reply = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+        let text = reply.map(|body| String::from_utf8_lossy(&body.to_bytes()).trim().to_owned());
         Err(format!("status code {status}: {}", text.unwrap_or_default()))
     }
 
-    async fn ask(&self, method: Method, path: &str, body: Json) -> Result<Json, String> {
+    async fn send_request(&self, method: Method, path: &str, body: Json) -> Result<Json, String> {
         let (response, _driver) = self.send(method, path, &body).await?;
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let body = body.map_err(|error| error.to_string())?;
         serde_json::from_slice(&body.to_bytes()).map_err(|error| error.to_string())
     }
@@ -118,7 +119,7 @@ impl Daemon<'_> {
     async fn output(&self, path: &str, body: Json, limit: usize) -> Result<Tail, String> {
         let (response, _driver) = self.send(Method::POST, path, &body).await?;
         let mut body = response.into_body();
-        let mut pieces = Pieces::default();
+        let mut pieces = ChunkDecoder::default();
         let mut tail = Tail::new(limit);
         while let Some(frame) = body.frame().await {
             if let Ok(data) = frame.map_err(|error| error.to_string())?.into_data() {
@@ -131,12 +132,12 @@ impl Daemon<'_> {
 
 /// Decoder that removes the chunk headers from a stream received in arbitrary pieces.
 #[derive(Debug, Default)]
-struct Pieces {
+struct ChunkDecoder {
     head: Vec<u8>,
     left: usize,
 }
 
-impl Pieces {
+impl ChunkDecoder {
     fn take(&mut self, mut data: &[u8], tail: &mut Tail) {
         while !data.is_empty() {
             if self.left > 0 {
@@ -167,7 +168,7 @@ mod tests {
     fn chunks_are_decoded_however_they_arrive() {
         let stream = b"\x01\0\0\0\0\0\0\x03one\x02\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\x03two";
         for step in 1..stream.len() {
-            let (mut pieces, mut tail) = (Pieces::default(), Tail::new(100));
+            let (mut pieces, mut tail) = (ChunkDecoder::default(), Tail::new(100));
             for chunk in stream.chunks(step) {
                 pieces.take(chunk, &mut tail);
             }

@@ -18,7 +18,7 @@ const PENALTY_MAX: f64 = 6.0;
 
 /// Damping state of one check.
 #[derive(Clone, Debug)]
-pub struct Damper {
+pub struct FlapDamper {
     half_life: Duration,
     penalty: f64,
     at: Instant,
@@ -27,7 +27,7 @@ pub struct Damper {
     held: Option<Status>,
 }
 
-impl Damper {
+impl FlapDamper {
     /// Creates the state of a new check. Without a half-life, damping is disabled.
     #[must_use]
     pub fn new(half_life: Duration, now: Instant) -> Self {
@@ -67,7 +67,7 @@ mod tests {
     #[test]
     fn a_flapping_check_stays_critical_until_it_is_stable() {
         let start = Instant::now();
-        let mut damper = Damper::new(HALF_LIFE, start);
+        let mut damper = FlapDamper::new(HALF_LIFE, start);
         let second = Duration::from_secs(1);
         let mut reported = Vec::new();
         for at in 0..6 {
@@ -86,7 +86,7 @@ mod tests {
             last in 0usize..3,
         ) {
             let mut now = Instant::now();
-            let mut damper = Damper::new(HALF_LIFE, now);
+            let mut damper = FlapDamper::new(HALF_LIFE, now);
             for (status, pause) in history {
                 now += Duration::from_secs(pause);
                 prop_assert!(damper.take(STATUSES[status], now) >= STATUSES[status]);
@@ -102,7 +102,7 @@ mod tests {
         #[test]
         fn a_check_that_changes_rarely_is_not_damped(statuses in prop::collection::vec(0usize..3, 1..40)) {
             let mut now = Instant::now();
-            let mut damper = Damper::new(HALF_LIFE, now);
+            let mut damper = FlapDamper::new(HALF_LIFE, now);
             for status in statuses {
                 now += HALF_LIFE * 2;
                 prop_assert_eq!(damper.take(STATUSES[status], now), STATUSES[status]);
@@ -112,7 +112,7 @@ mod tests {
         #[test]
         fn without_a_half_life_damping_is_disabled(statuses in prop::collection::vec(0usize..3, 1..40)) {
             let now = Instant::now();
-            let mut damper = Damper::new(Duration::ZERO, now);
+            let mut damper = FlapDamper::new(Duration::ZERO, now);
             for status in statuses {
                 prop_assert_eq!(damper.take(STATUSES[status], now), STATUSES[status]);
             }

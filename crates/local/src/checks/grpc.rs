@@ -15,7 +15,7 @@ use super::Outcome;
 use crate::GrpcProbe;
 
 /// Maximum size of a response in bytes. Valid responses have four.
-const ANSWER_BYTES_MAX: usize = 4096;
+const RESPONSE_BYTES_MAX: usize = 4096;
 /// Maximum size of the response headers in bytes.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// Serving states by number.
@@ -44,7 +44,7 @@ const CODES: [&str; 17] = [
 /// Runs the check once.
 pub async fn run(probe: &GrpcProbe, tls: &CheckTls) -> Outcome {
     let target = &probe.target;
-    match ask(probe, tls).await {
+    match send_request(probe, tls).await {
         Ok(1) => Outcome { status: Status::Passing, output: format!("gRPC check {target}: success") },
         Ok(state) => {
             let state = STATES.get(state as usize).copied().unwrap_or("UNKNOWN");
@@ -58,7 +58,7 @@ fn unavailable(reason: &str) -> String {
     format!("rpc error: code = Unavailable desc = {reason}")
 }
 
-async fn ask(probe: &GrpcProbe, tls: &CheckTls) -> Result<u64, String> {
+async fn send_request(probe: &GrpcProbe, tls: &CheckTls) -> Result<u64, String> {
     let (address, service) = probe.target.split_once('/').unwrap_or((&probe.target, ""));
     let dialled = |reason: String| {
         let reason = if reason.starts_with("address ") { format!("dial tcp: {reason}") } else { reason };
@@ -97,20 +97,20 @@ async fn exchange(sender: SendRequest<Bytes>, request: Request<()>, question: By
     // A response without a message has its status in the headers.
     refusal(response.headers())?;
     let mut body = response.into_body();
-    let mut answer = BytesMut::new();
+    let mut reply = BytesMut::new();
     while let Some(data) = body.data().await {
         let data = data.map_err(closed)?;
-        if answer.len() + data.len() > ANSWER_BYTES_MAX {
+        if reply.len() + data.len() > RESPONSE_BYTES_MAX {
             return Err("rpc error: code = ResourceExhausted desc = the response is too long".to_owned());
         }
         body.flow_control().release_capacity(data.len()).map_err(closed)?;
-        answer.extend_from_slice(&data);
+        reply.extend_from_slice(&data);
     }
     if let Some(trailers) = body.trailers().await.map_err(closed)? {
         refusal(&trailers)?;
     }
     let malformed = "rpc error: code = Internal desc = the answer is not a HealthCheckResponse";
-    answer_state(&answer).ok_or_else(|| malformed.to_owned())
+    answer_state(&reply).ok_or_else(|| malformed.to_owned())
 }
 
 /// Returns the error in headers or trailers.

@@ -9,12 +9,12 @@ use super::Outcome;
 use super::script::execute;
 
 /// Maximum size of the output in bytes. Normally it is one word.
-const ANSWER_BYTES_MAX: usize = 256;
+const RESPONSE_BYTES_MAX: usize = 256;
 
 /// Runs the check once.
 pub async fn run(program: &str, service: &str, timeout: Duration) -> Outcome {
     let args: Vec<String> = [program, "is-active", "--", service].map(str::to_owned).to_vec();
-    match execute(&args, timeout, ANSWER_BYTES_MAX).await {
+    match execute(&args, timeout, RESPONSE_BYTES_MAX).await {
         Ok(ended) => {
             let text = ended.output.into_text();
             let state = text.trim();

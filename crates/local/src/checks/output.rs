@@ -6,8 +6,8 @@ pub fn truncate(text: &str, limit: usize) -> String {
     if text.len() <= limit {
         return text.to_owned();
     }
-    let kept = &text[..text.floor_char_boundary(limit)];
-    format!("{kept} ... (captured {limit} of {} bytes)", text.len())
+    let retained = &text[..text.floor_char_boundary(limit)];
+    format!("{retained} ... (captured {limit} of {} bytes)", text.len())
 }
 
 impl std::io::Write for Tail {
@@ -24,7 +24,7 @@ impl std::io::Write for Tail {
 /// Buffer for the end of an output that arrives in chunks.
 #[derive(Debug)]
 pub struct Tail {
-    kept: Vec<u8>,
+    retained: Vec<u8>,
     limit: usize,
     total: u64,
 }
@@ -33,32 +33,32 @@ impl Tail {
     /// Creates a buffer for the last `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Self {
-        Self { kept: Vec::new(), limit, total: 0 }
+        Self { retained: Vec::new(), limit, total: 0 }
     }
 
     /// Adds a chunk.
     pub fn push(&mut self, piece: &[u8]) {
         self.total += piece.len() as u64;
-        self.kept.extend_from_slice(piece);
+        self.retained.extend_from_slice(piece);
         // Truncate rarely, because it moves the whole buffer.
-        if self.kept.len() > 2 * self.limit + 4096 {
-            self.kept.drain(..self.kept.len() - self.limit);
+        if self.retained.len() > 2 * self.limit + 4096 {
+            self.retained.drain(..self.retained.len() - self.limit);
         }
     }
 
     /// Returns the last bytes as text.
     #[must_use]
     pub fn into_text(self) -> String {
-        let from = self.kept.len().saturating_sub(self.limit);
-        String::from_utf8_lossy(&self.kept[from..]).into_owned()
+        let from = self.retained.len().saturating_sub(self.limit);
+        String::from_utf8_lossy(&self.retained[from..]).into_owned()
     }
 
     /// Returns the last bytes as text, with a note if the output was truncated.
     #[must_use]
     pub fn into_noted_text(self) -> String {
         let (limit, total) = (self.limit, self.total);
-        let kept = self.into_text();
-        if total <= limit as u64 { kept } else { format!("Captured {limit} of {total} bytes\n...\n{kept}") }
+        let retained = self.into_text();
+        if total <= limit as u64 { retained } else { format!("Captured {limit} of {total} bytes\n...\n{retained}") }
     }
 }
 
@@ -83,7 +83,7 @@ mod tests {
             tail.push(b"ab");
         }
         tail.push(b"cdef");
-        assert!(tail.kept.len() < 10_000);
+        assert!(tail.retained.len() < 10_000);
         assert_eq!(tail.into_noted_text(), "Captured 4 of 20004 bytes\n...\ncdef");
     }
 }

@@ -74,7 +74,7 @@ pub async fn execute(args: &[String], timeout: Duration, limit: usize) -> Result
     let (mut child, mut printed) = start(args).map_err(failed)?;
     let mut group = Group(child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw));
     let mut output = Tail::new(limit);
-    let finished = tokio::time::timeout(timeout, attend(&mut child, &mut printed, &mut output)).await;
+    let finished = tokio::time::timeout(timeout, collect_output(&mut child, &mut printed, &mut output)).await;
     let Ok(ended) = finished else {
         group.kill();
         // The process was killed by the timeout, so this only reaps it.
@@ -100,7 +100,7 @@ fn start(args: &[String]) -> io::Result<(Child, pipe::Receiver)> {
 
 /// Reads until the program has exited and its output has ended. If a remaining child process keeps the output open,
 /// reading stops shortly after the program exits.
-async fn attend(child: &mut Child, printed: &mut pipe::Receiver, output: &mut Tail) -> io::Result<ExitStatus> {
+async fn collect_output(child: &mut Child, printed: &mut pipe::Receiver, output: &mut Tail) -> io::Result<ExitStatus> {
     let ended = tokio::select! {
         biased;
         all = drain(printed, output) => {

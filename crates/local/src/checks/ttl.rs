@@ -32,7 +32,7 @@ impl Ttl {
     }
 
     /// If the TTL has expired, returns the output to report, once.
-    pub fn lapse(&mut self, now: Instant) -> Option<String> {
+    pub fn expire(&mut self, now: Instant) -> Option<String> {
         self.deadline.take_if(|deadline| *deadline <= now)?;
         Some(if self.last_output.is_empty() {
             "TTL expired".to_owned()
@@ -52,9 +52,9 @@ mod tests {
     fn it_expires_once_and_only_after_the_ttl() {
         let start = Instant::now();
         let mut ttl = Ttl::new(TTL, start);
-        assert_eq!(ttl.lapse(start + TTL - Duration::from_millis(1)), None);
-        assert_eq!(ttl.lapse(start + TTL), Some("TTL expired".to_owned()));
-        assert_eq!(ttl.lapse(start + 2 * TTL), None);
+        assert_eq!(ttl.expire(start + TTL - Duration::from_millis(1)), None);
+        assert_eq!(ttl.expire(start + TTL), Some("TTL expired".to_owned()));
+        assert_eq!(ttl.expire(start + 2 * TTL), None);
         assert_eq!(ttl.deadline(), None);
     }
 
@@ -63,10 +63,10 @@ mod tests {
         let start = Instant::now();
         let mut ttl = Ttl::new(TTL, start);
         assert_eq!(ttl.refresh("last", start + TTL / 2), TTL);
-        assert_eq!(ttl.lapse(start + TTL), None);
-        let text = ttl.lapse(start + TTL + TTL / 2);
+        assert_eq!(ttl.expire(start + TTL), None);
+        let text = ttl.expire(start + TTL + TTL / 2);
         assert_eq!(text.as_deref(), Some("TTL expired (last output before timeout follows): last"));
         ttl.refresh("", start + 2 * TTL);
-        assert_eq!(ttl.lapse(start + 3 * TTL).as_deref(), Some("TTL expired"));
+        assert_eq!(ttl.expire(start + 3 * TTL).as_deref(), Some("TTL expired"));
     }
 }

@@ -13,13 +13,13 @@ use crate::limits::UDP_SILENCE;
 
 /// Sends one datagram and waits briefly for a rejection.
 pub async fn run(address: &str) -> Outcome {
-    match ask(address).await {
+    match send_request(address).await {
         Ok(()) => Outcome { status: Status::Passing, output: format!("UDP connect {address}: Success") },
         Err(output) => Outcome { status: Status::Critical, output },
     }
 }
 
-async fn ask(address: &str) -> Result<(), String> {
+async fn send_request(address: &str) -> Result<(), String> {
     let (host, port) = split(address).map_err(|reason| format!("dial udp: {reason}"))?;
     let no_host = || format!("dial udp: lookup {host}: no such host");
     let mut found = tokio::net::lookup_host((host, port)).await.map_err(|_| no_host())?;

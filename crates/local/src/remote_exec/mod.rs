@@ -13,7 +13,7 @@ use serde::Deserialize;
 use server::request::{Action, Answer as Rows, Body, Form, Query, ReadOptions, Request, Response, Write};
 use tokio::sync::Semaphore;
 
-use self::program::{Piece, Program};
+use self::program::{Program, ProgramEvent};
 
 /// Name of the event that announces a command.
 pub const EVENT_NAME: &str = "_rexec";
@@ -62,22 +62,19 @@ impl RemoteExec {
             tracing::warn!(target: "agent::exec", "rejected a remote execution: {RUNNING_MAX} are already running");
             return;
         };
-        let folder = match call.prefix.as_str() {
+        let dir = match call.prefix.as_str() {
             "" => call.session.clone(),
             prefix => format!("{prefix}/{}", call.session),
         };
-        let Some(program) = self.read(&format!("{folder}/job")).await else { return };
-        let place = ResultLocation {
-            exec: self,
-            folder: format!("{folder}/{}", self.node),
-            session: SessionId::new(&call.session),
-        };
-        if !place.write("ack", Vec::new()).await {
+        let Some(program) = self.read(&format!("{dir}/job")).await else { return };
+        let location =
+            ResultLocation { exec: self, dir: format!("{dir}/{}", self.node), session: SessionId::new(&call.session) };
+        if !location.write("ack", Vec::new()).await {
             return;
         }
-        tracing::info!(target: "agent::exec", script = program.shown(), "remote exec script");
-        let code = place.run(program).await;
-        place.write("exit", code.to_string().into_bytes()).await;
+        tracing::info!(target: "agent::exec", script = program.describe(), "remote exec script");
+        let code = location.run(program).await;
+        location.write("exit", code.to_string().into_bytes()).await;
     }
 
     async fn read(&self, key: &str) -> Option<Program> {
@@ -110,7 +107,7 @@ impl RemoteExec {
 /// Location of the results of a command.
 struct ResultLocation<'a> {
     exec: &'a RemoteExec,
-    folder: String,
+    dir: String,
     session: SessionId,
 }
 
@@ -119,7 +116,7 @@ impl ResultLocation<'_> {
     async fn write(&self, name: &str, value: Vec<u8>) -> bool {
         let change = KvChange {
             verb: KvVerb::Lock,
-            key: Key::from(format!("{}/{name}", self.folder).as_str()),
+            key: Key::from(format!("{}/{name}", self.dir).as_str()),
             value: Blob(value.into()),
             session: self.session.clone(),
             ..KvChange::default()
@@ -152,23 +149,23 @@ impl ResultLocation<'_> {
                 return EXIT_NOT_RUN;
             }
         };
-        let (mut number, mut written, mut is_heard) = (0_u32, 0, true);
+        let (mut number, mut written, mut is_delivered) = (0_u32, 0, true);
         loop {
             let piece = match tokio::time::timeout(heartbeat, running.next()).await {
-                Ok(Piece::Ended(code)) => return code,
-                Ok(Piece::Output(bytes)) => bytes,
+                Ok(ProgramEvent::Ended(code)) => return code,
+                Ok(ProgramEvent::Output(bytes)) => bytes,
                 Err(_) => Vec::new(),
             };
-            if !is_heard {
+            if !is_delivered {
                 continue;
             }
             written += piece.len();
             if written > OUTPUT_MAX {
-                is_heard = self.write(&format!("out/{number:05x}"), b"(output truncated)\n".to_vec()).await;
+                is_delivered = self.write(&format!("out/{number:05x}"), b"(output truncated)\n".to_vec()).await;
                 written = 0;
                 continue;
             }
-            is_heard = self.write(&format!("out/{number:05x}"), piece).await;
+            is_delivered = self.write(&format!("out/{number:05x}"), piece).await;
             number = number.saturating_add(1);
         }
     }

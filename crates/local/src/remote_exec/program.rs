@@ -51,7 +51,7 @@ impl Program {
     }
 
     /// Formats the program for the log.
-    pub(super) fn shown(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         match (&self.script[..], &self.args[..]) {
             ("", []) => self.command.clone(),
             ("", args) => args.join(" "),
@@ -65,7 +65,7 @@ impl Program {
     }
 
     /// Starts the program. A script is written to a file first.
-    pub(super) fn start(self) -> io::Result<Running> {
+    pub(super) fn start(self) -> io::Result<RunningProgram> {
         let script = if self.script.is_empty() { None } else { Some(ScriptFile::write(&self.script)?) };
         let words = match (&script, self.args.is_empty()) {
             (Some(file), _) => shell(&file.0.display().to_string()),
@@ -81,7 +81,7 @@ impl Program {
             command.args(rest).stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
             command.spawn().map_err(|error| io::Error::other(format!("cannot start {program}: {error}")))?
         };
-        Ok(Running { child, output: Some(output), pending: Vec::new(), ended: None, _script: script })
+        Ok(RunningProgram { child, output: Some(output), pending: Vec::new(), ended: None, _script: script })
     }
 }
 
@@ -108,7 +108,7 @@ impl Drop for ScriptFile {
 
 /// Output or exit status of a program.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Piece {
+pub(super) enum ProgramEvent {
     /// Standard output and standard error, in the order in which they were written.
     Output(Vec<u8>),
     /// Exit status; -1 if it was killed by a signal.
@@ -116,7 +116,7 @@ pub(super) enum Piece {
 }
 
 /// Running program.
-pub(super) struct Running {
+pub(super) struct RunningProgram {
     child: Child,
     output: Option<pipe::Receiver>,
     /// Output that was read but not returned yet.
@@ -125,16 +125,16 @@ pub(super) struct Running {
     _script: Option<ScriptFile>,
 }
 
-impl Running {
+impl RunningProgram {
     /// Returns the next chunk or the exit status. Cancel-safe.
-    pub(super) async fn next(&mut self) -> Piece {
+    pub(super) async fn next(&mut self) -> ProgramEvent {
         let Some(output) = &mut self.output else {
             let ended = match self.ended.take() {
                 Some(ended) => ended,
                 None => self.child.wait().await,
             };
             let code = |status: ExitStatus| status.code().unwrap_or(if status.signal().is_some() { -1 } else { 255 });
-            return Piece::Ended(ended.map_or(255, code));
+            return ProgramEvent::Ended(ended.map_or(255, code));
         };
         if self.pending.is_empty() {
             let first = if self.ended.is_some() {
@@ -163,7 +163,7 @@ impl Running {
             }
         }
         let rest = self.pending.split_off(self.pending.len().min(PIECE_MAX));
-        Piece::Output(std::mem::replace(&mut self.pending, rest))
+        ProgramEvent::Output(std::mem::replace(&mut self.pending, rest))
     }
 }
 
@@ -176,8 +176,8 @@ mod tests {
         let mut text = Vec::new();
         loop {
             match running.next().await {
-                Piece::Output(bytes) => text.extend(bytes),
-                Piece::Ended(code) => return (String::from_utf8(text).unwrap(), code),
+                ProgramEvent::Output(bytes) => text.extend(bytes),
+                ProgramEvent::Ended(code) => return (String::from_utf8(text).unwrap(), code),
             }
         }
     }
@@ -185,14 +185,14 @@ mod tests {
     #[tokio::test]
     async fn lines_words_and_scripts_are_run() {
         let script = base64::engine::general_purpose::STANDARD.encode("#!/bin/sh\necho script\nexit 4\n");
-        for (json, said, code) in [
+        for (json, printed, code) in [
             ("{\"Command\": \"echo a; echo b >&2; exit 3\"}".to_owned(), "a\nb\n".to_owned(), 3),
             ("{\"Args\": [\"echo\", \"a  b\", \"$HOME\"]}".to_owned(), "a  b $HOME\n".to_owned(), 0),
             (format!("{{\"Script\": \"{script}\"}}"), "script\n".to_owned(), 4),
             ("{\"Command\": \"kill -9 $$\"}".to_owned(), String::new(), -1),
             ("{\"Command\": \"seq 1 3000\"}".to_owned(), (1..=3000).map(|n| format!("{n}\n")).collect(), 0),
         ] {
-            assert_eq!(all(&json).await, (said, code), "{json}");
+            assert_eq!(all(&json).await, (printed, code), "{json}");
         }
     }
 

@@ -154,14 +154,14 @@ impl Handler {
                 let output = tokio::time::timeout(PROGRAM_TIME_MAX, child.wait_with_output()).await;
                 let output = output.map_err(|_| "it took too long and was killed".to_owned())?;
                 let output = output.map_err(|error| error.to_string())?;
-                let mut said = checks::Tail::new(OUTPUT_MAX);
-                said.push(&output.stdout);
-                said.push(&output.stderr);
-                let said = said.into_text();
+                let mut printed = checks::Tail::new(OUTPUT_MAX);
+                printed.push(&output.stdout);
+                printed.push(&output.stderr);
+                let printed = printed.into_text();
                 match output.status.code() {
-                    Some(0) => Ok(said),
-                    Some(code) => Err(format!("exit status {code}: {said}")),
-                    None => Err(format!("ended by a signal: {said}")),
+                    Some(0) => Ok(printed),
+                    Some(code) => Err(format!("exit status {code}: {printed}")),
+                    None => Err(format!("ended by a signal: {printed}")),
                 }
             }
             Self::Request { probe, timeout } => {

@@ -17,7 +17,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// Maximum delay.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(180);
 /// Timeout of a request. Blocking queries take up to ten minutes.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(660);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(660);
 
 /// Returns the delay after this number of consecutive failures.
 #[must_use]
@@ -33,7 +33,7 @@ pub struct Watches {
 
 /// Parsed watch from the configuration.
 #[derive(Debug)]
-pub struct Planned {
+pub struct WatchPlan {
     watch: Watch,
     handler: Handler,
 }
@@ -42,15 +42,15 @@ pub struct Planned {
 ///
 /// # Errors
 /// Returns the invalid watch and the reason.
-pub fn plan(definitions: &[Json]) -> Result<Vec<Planned>, String> {
+pub fn plan(definitions: &[Json]) -> Result<Vec<WatchPlan>, String> {
     let one = |(number, definition): (usize, &Json)| {
         let mut parameters: Map<String, Json> = definition.as_object().cloned().unwrap_or_default();
-        let place = |error: String| format!("Failed to parse watch (watches[{number}]): {error}");
-        let handler = handler::parse(&mut parameters).map_err(place)?;
-        let watch = parse(&mut parameters).map_err(place)?;
+        let with_context = |error: String| format!("Failed to parse watch (watches[{number}]): {error}");
+        let handler = handler::parse(&mut parameters).map_err(with_context)?;
+        let watch = parse(&mut parameters).map_err(with_context)?;
         match parameters.keys().next() {
-            Some(key) => Err(place(format!("Invalid parameters: [{key}]"))),
-            None => Ok(Planned { watch, handler }),
+            Some(key) => Err(with_context(format!("Invalid parameters: [{key}]"))),
+            None => Ok(WatchPlan { watch, handler }),
         }
     };
     definitions.iter().enumerate().map(one).collect()
@@ -62,15 +62,15 @@ impl Watches {
     ///
     /// # Errors
     /// If the agent has no HTTP address.
-    pub fn replace(&self, planned: Vec<Planned>, address: Option<&str>, tls: &Arc<CheckTls>) -> Result<(), String> {
+    pub fn replace(&self, planned: Vec<WatchPlan>, address: Option<&str>, tls: &Arc<CheckTls>) -> Result<(), String> {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         running.clear();
         if planned.is_empty() {
             return Ok(());
         }
         let address = address.ok_or("watches need the HTTP interface of the agent; set ports.http")?;
-        for Planned { watch, handler } in planned {
-            let client = Client::new(address).map_err(|error| error.to_string())?.with_timeout(ANSWER_TIME_MAX);
+        for WatchPlan { watch, handler } in planned {
+            let client = Client::new(address).map_err(|error| error.to_string())?.with_timeout(RESPONSE_TIMEOUT);
             let client = client.with_token(&Token::new(&watch.token)).map_err(|error| error.to_string())?;
             let task = tokio::spawn(follow(Follower::new(watch, client), handler, tls.clone()));
             running.push(AbortOnDropHandle::new(task));
@@ -86,7 +86,7 @@ async fn follow(mut follower: Follower, handler: Handler, tls: Arc<CheckTls>) {
             Ok(change) => {
                 failures = 0;
                 match handler.invoke(&change, &tls).await {
-                    Ok(said) => tracing::debug!(target: "agent::watch", said, "watch handler output"),
+                    Ok(output) => tracing::debug!(target: "agent::watch", output, "watch handler output"),
                     Err(error) => tracing::error!(target: "agent::watch", error, "Failed to run watch handler"),
                 }
             }

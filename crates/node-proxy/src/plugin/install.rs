@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use model::Json;
 use serde_json::json;
 
-use super::{NAME, Settings};
+use super::{NAME, PluginConfig};
 
 /// Directories of a node for network plugins.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ impl Installation {
 
     /// Installs the plugin, changes its settings, or restores it after the network of the node was configured again. Without
     /// namespaces, it is removed.
-    pub(crate) fn set(&self, settings: &Settings) -> io::Result<()> {
+    pub(crate) fn set(&self, settings: &PluginConfig) -> io::Result<()> {
         let mut is_current = self.is_current.lock().unwrap_or_else(PoisonError::into_inner);
         let Directories { programs, configuration } = &self.directories;
         let program = programs.join(NAME);
@@ -111,7 +111,7 @@ fn configurations(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-fn change(file: &Path, settings: Option<&Settings>) -> io::Result<()> {
+fn change(file: &Path, settings: Option<&PluginConfig>) -> io::Result<()> {
     let wrong = |error: String| io::Error::other(format!("{}: {error}", file.display()));
     let before = fs::read_to_string(file)?;
     let Some(after) = chain(&before, settings).map_err(wrong)? else { return Ok(()) };
@@ -122,7 +122,7 @@ fn change(file: &Path, settings: Option<&Settings>) -> io::Result<()> {
 }
 
 /// Adds the plugin to a list of plugins, replaces it, or removes it. Returns `None` if nothing changes.
-fn chain(configuration: &str, settings: Option<&Settings>) -> Result<Option<String>, String> {
+fn chain(configuration: &str, settings: Option<&PluginConfig>) -> Result<Option<String>, String> {
     let mut configuration: Json = serde_json::from_str(configuration).map_err(|error| error.to_string())?;
     let Some(plugins) = configuration["plugins"].as_array_mut() else {
         let reason = "this is not a list of plugins, so pods join the mesh only after their start";
@@ -143,9 +143,9 @@ mod tests {
 
     const BRIDGE: &str = r#"{"cniVersion": "1.0.0", "name": "net", "plugins": [{"type": "bridge"}]}"#;
 
-    fn settings(namespaces: &[&str]) -> Settings {
+    fn settings(namespaces: &[&str]) -> PluginConfig {
         let namespaces = namespaces.iter().map(|name| (*name).to_owned()).collect();
-        Settings { name: NAME.to_owned(), namespaces, ..Settings::default() }
+        PluginConfig { name: NAME.to_owned(), namespaces, ..PluginConfig::default() }
     }
 
     #[test]
@@ -164,25 +164,25 @@ mod tests {
 
     #[test]
     fn the_first_configuration_is_used_and_the_program_installed() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary folder");
         for name in ["20-other.conflist", "10-net.conflist", "00-note.txt"] {
-            fs::write(folder.path().join(name), BRIDGE).expect("a file");
+            fs::write(dir.path().join(name), BRIDGE).expect("a file");
         }
-        let directories = Directories { programs: folder.path().into(), configuration: folder.path().into() };
+        let directories = Directories { programs: dir.path().into(), configuration: dir.path().into() };
         let installation = Installation::new(directories);
-        let text = |name: &str| fs::read_to_string(folder.path().join(name)).expect("a file");
+        let text = |name: &str| fs::read_to_string(dir.path().join(name)).expect("a file");
         let error = installation.set(&settings(&["shop"])).expect_err("another directory has the plugins");
         assert!(error.to_string().contains("does not contain the network plugin bridge"), "{error}");
         assert!(!text("10-net.conflist").contains(NAME));
-        fs::write(folder.path().join("bridge"), "").expect("a file");
+        fs::write(dir.path().join("bridge"), "").expect("a file");
         installation.set(&settings(&["shop"])).expect("installed");
-        fs::remove_file(folder.path().join(NAME)).expect("removed");
+        fs::remove_file(dir.path().join(NAME)).expect("removed");
         installation.set(&settings(&["shop"])).expect("installed again");
         assert!(text("10-net.conflist").contains(NAME));
         assert!([text("20-other.conflist"), text("00-note.txt")].iter().all(|text| !text.contains(NAME)));
-        assert!(folder.path().join(NAME).exists());
+        assert!(dir.path().join(NAME).exists());
         installation.set(&settings(&[])).expect("removed");
         assert!(!text("10-net.conflist").contains(NAME));
-        assert!(!folder.path().join(NAME).exists());
+        assert!(!dir.path().join(NAME).exists());
     }
 }

@@ -22,7 +22,7 @@ const SYSTEM: &str = "kube-system";
 /// Configuration of the plugin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Settings {
+pub struct PluginConfig {
     /// Name of the plugin.
     #[serde(rename = "type")]
     pub name: String,
@@ -34,7 +34,7 @@ pub struct Settings {
     pub cluster: String,
 }
 
-impl Settings {
+impl PluginConfig {
     /// Returns whether a pod takes part in the mesh, as far as its name says.
     fn includes(&self, namespace: &str, pod: &str) -> bool {
         let is_own = self.cluster.split_once('/').is_some_and(|(own, cluster)| {
@@ -50,10 +50,10 @@ mod tests {
 
     #[test]
     fn pods_of_the_cluster_and_of_other_namespaces_do_not_wait() {
-        let settings = Settings {
+        let settings = PluginConfig {
             namespaces: vec!["shop".to_owned(), "default".to_owned(), SYSTEM.to_owned()],
             cluster: "default/consul".to_owned(),
-            ..Settings::default()
+            ..PluginConfig::default()
         };
         for (namespace, pod, expected) in [
             ("shop", "web-1", true),

@@ -13,7 +13,7 @@ use rustix::system::sysinfo;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::Settings;
+use super::PluginConfig;
 use crate::limits::{PLUGIN_PAUSE, PLUGIN_TIMEOUT, PROXY_ABSENCE_MAX};
 use crate::sockets::{DONE, dial, is_uid, receive, send};
 
@@ -33,7 +33,7 @@ struct Input {
     cni_version: String,
     prev_result: Json,
     #[serde(flatten)]
-    settings: Settings,
+    settings: PluginConfig,
 }
 
 /// An error with its code in the interface.
@@ -136,8 +136,8 @@ mod tests {
 
     #[test]
     fn pods_start_without_the_mesh_when_the_proxy_is_gone_for_long() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let socket = folder.path().join("plugin.sock");
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let socket = dir.path().join("plugin.sock");
         let file = File::create(&socket).expect("a file");
         let long_ago = SystemTime::now() - 2 * PROXY_ABSENCE_MAX;
         file.set_modified(long_ago).expect("a changed time");
@@ -149,7 +149,7 @@ mod tests {
     }
 
     fn input(previous: Json) -> Input {
-        let settings = Settings { namespaces: vec!["shop".to_owned()], ..Settings::default() };
+        let settings = PluginConfig { namespaces: vec!["shop".to_owned()], ..PluginConfig::default() };
         Input { cni_version: "1.0.0".to_owned(), prev_result: previous, settings }
     }
 

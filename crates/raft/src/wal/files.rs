@@ -16,11 +16,11 @@ pub(crate) fn failed<'a>(act: &'static str, path: &'a Path) -> impl FnOnce(std::
 
 /// Log folder.
 #[derive(Clone, Debug)]
-pub struct Folder {
+pub struct LogDir {
     path: PathBuf,
 }
 
-impl Folder {
+impl LogDir {
     /// Opens the folder, and creates it if it does not exist.
     ///
     /// # Errors
@@ -96,8 +96,8 @@ impl Folder {
 
     /// Syncs the folder, which makes created and renamed files durable.
     pub(super) fn sync(&self) -> Result<(), WalError> {
-        let folder = File::open(&self.path).map_err(failed("open", &self.path))?;
-        folder.sync_all().map_err(failed("sync", &self.path))
+        let dir = File::open(&self.path).map_err(failed("open", &self.path))?;
+        dir.sync_all().map_err(failed("sync", &self.path))
     }
 }
 

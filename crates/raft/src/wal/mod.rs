@@ -56,12 +56,12 @@ pub enum WalError {
     },
     /// A segment in the middle of the log is missing.
     #[error(
-        "the Raft log in {folder} lacks the entries from {from} to {to}: a file was deleted. Restore it from a backup, \
+        "the Raft log in {dir} lacks the entries from {from} to {to}: a file was deleted. Restore it from a backup, \
          or move the folder away and let this server join the cluster again"
     )]
     Gap {
         /// Log folder.
-        folder: PathBuf,
+        dir: PathBuf,
         /// First missing index.
         from: u64,
         /// Last missing index.

@@ -58,7 +58,7 @@ impl Header {
 /// State of the log in addition to its entries, repeated at the start of each segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Marks {
+pub struct LogMetadata {
     /// Last vote.
     pub vote: Option<Vote>,
     /// Last known committed position. It may be outdated.
@@ -69,7 +69,7 @@ pub struct Marks {
     pub next: u64,
 }
 
-impl Marks {
+impl LogMetadata {
     /// Returns the index of the first entry that is not purged.
     #[must_use]
     pub fn first(&self) -> u64 {
@@ -83,7 +83,7 @@ pub enum Record {
     /// Entry at the end of the log.
     Entry(Entry),
     /// Marks of the log.
-    Marks(Marks),
+    LogMetadata(LogMetadata),
     /// Truncation: the entries from this index on are removed.
     Truncate(u64),
     /// New committed position.
@@ -111,7 +111,7 @@ fn checksum(nonce: u64, covered: [&[u8]; 2]) -> u32 {
 pub fn put(out: &mut Vec<u8>, nonce: u64, record: &Record) {
     put_sealed(out, nonce, |out| match record {
         Record::Entry(entry) => put_body(out, ENTRY, |out| codec::put_entry(out, entry)),
-        Record::Marks(marks) => put_body(out, MARKS, |out| out.extend_from_slice(&message::encode(marks))),
+        Record::LogMetadata(marks) => put_body(out, MARKS, |out| out.extend_from_slice(&message::encode(marks))),
         Record::Truncate(index) => put_body(out, TRUNCATE, |out| out.extend_from_slice(&index.to_le_bytes())),
         Record::Seal => out.push(SEAL),
         Record::Committed(LogId { leader_id, index }) => put_body(out, COMMITTED, |out| {
@@ -170,7 +170,7 @@ pub fn get(bytes: &Bytes, nonce: u64) -> Result<(Record, usize), BadRecord> {
     let unreadable = |cause: String| BadRecord::Unreadable(cause);
     let record = match prefix[8] {
         ENTRY => Record::Entry(codec::get_entry(body).map_err(|error| unreadable(error.to_string()))?),
-        MARKS => Record::Marks(message::decode(&body).map_err(|error| unreadable(error.to_string()))?),
+        MARKS => Record::LogMetadata(message::decode(&body).map_err(|error| unreadable(error.to_string()))?),
         TRUNCATE => match body.as_ref().try_into() {
             Ok(index) => Record::Truncate(u64::from_le_bytes(index)),
             Err(_) => return Err(unreadable("truncation record without an index".to_owned())),

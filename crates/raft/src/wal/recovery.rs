@@ -7,8 +7,8 @@ use bytes::Bytes;
 use openraft::LogIdOptionExt;
 
 use super::WalError;
-use super::files::{Folder, failed, read_at};
-use super::record::{BadRecord, HEADER_BYTES, Header, Marks, Record, get};
+use super::files::{LogDir, failed, read_at};
+use super::record::{BadRecord, HEADER_BYTES, Header, LogMetadata, Record, get};
 use crate::types::{Entry, LogId};
 
 /// Position of an entry's record. It includes the nonce of the segment, so the record can be read without other data.
@@ -39,7 +39,7 @@ pub struct Segment {
 #[derive(Debug, Default)]
 pub struct Recovered {
     /// Marks, with the current value of `next`.
-    pub marks: Marks,
+    pub marks: LogMetadata,
     /// Last entry, or the last purged one.
     pub last: Option<LogId>,
     /// Positions of the entries, starting with `marks.first()`.
@@ -53,7 +53,7 @@ pub struct Recovered {
 }
 
 struct Scan<'a> {
-    folder: &'a Folder,
+    dir: &'a LogDir,
     found: Recovered,
     first: u64,
     tail_bytes: usize,
@@ -64,9 +64,9 @@ struct Scan<'a> {
 ///
 /// # Errors
 /// Returns an error if a file cannot be read, or if the log is damaged other than by an interrupted write at its end.
-pub fn recover(folder: &Folder, tail_bytes_max: usize) -> Result<Recovered, WalError> {
-    let mut scan = Scan { folder, found: Recovered::default(), first: 0, tail_bytes: 0, tail_bytes_max };
-    let sequences = folder.segments()?;
+pub fn recover(dir: &LogDir, tail_bytes_max: usize) -> Result<Recovered, WalError> {
+    let mut scan = Scan { dir, found: Recovered::default(), first: 0, tail_bytes: 0, tail_bytes_max };
+    let sequences = dir.segments()?;
     let mut previous: Option<u64> = None;
     for (at, sequence) in sequences.iter().copied().enumerate() {
         let is_last = at + 1 == sequences.len();
@@ -89,7 +89,7 @@ impl Scan<'_> {
     }
 
     fn segment(&mut self, sequence: u64, is_last: bool) -> Result<(), WalError> {
-        let path = self.folder.segment(sequence);
+        let path = self.dir.segment(sequence);
         let damaged = |offset: u64, cause: String| WalError::Damaged { path: path.clone(), offset, cause };
         let bytes = Bytes::from(std::fs::read(&path).map_err(failed("read", &path))?);
         let header = Header::decode(&bytes).filter(|header| header.sequence == sequence);
@@ -132,7 +132,7 @@ impl Scan<'_> {
     ) -> Result<(), String> {
         match record {
             Record::Seal => *sealed = true,
-            Record::Marks(marks) => {
+            Record::LogMetadata(marks) => {
                 if self.found.positions.is_empty() {
                     self.first = marks.next;
                 }
@@ -188,14 +188,14 @@ impl Scan<'_> {
         let mut found = self.found;
         let wanted = found.marks.first();
         if self.first > wanted {
-            let folder = self.folder.path().to_owned();
-            return Err(WalError::Gap { folder, from: wanted, to: self.first - 1 });
+            let dir = self.dir.path().to_owned();
+            return Err(WalError::Gap { dir, from: wanted, to: self.first - 1 });
         }
         if found.tail.is_empty()
             && let Some(position) = found.positions.back()
         {
             // A truncation removed all entries that were kept in memory.
-            found.tail.push_back(read_entry(self.folder, *position)?);
+            found.tail.push_back(read_entry(self.dir, *position)?);
         }
         found.last = found.tail.back().map(|entry| entry.log_id).or(found.marks.purged);
         found.marks.next = found.last.next_index();
@@ -207,8 +207,8 @@ impl Scan<'_> {
 ///
 /// # Errors
 /// Returns an error if the file cannot be read or does not contain the entry at this position.
-pub fn read_entry(folder: &Folder, position: Position) -> Result<Entry, WalError> {
-    let path = folder.segment(position.sequence);
+pub fn read_entry(dir: &LogDir, position: Position) -> Result<Entry, WalError> {
+    let path = dir.segment(position.sequence);
     let file = File::open(&path).map_err(failed("open", &path))?;
     let bytes = Bytes::from(read_at(&file, &path, position.offset, position.length as usize)?);
     match get(&bytes, position.nonce) {

@@ -9,7 +9,7 @@ use openraft::EntryPayload;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
-use super::files::Folder;
+use super::files::LogDir;
 use super::writer::Writer;
 use super::{WalError, recovery};
 use crate::types::{Command, Entry, LogId, PeerId, Vote, log_id};
@@ -45,12 +45,12 @@ fn entry(random: &mut StdRng, term: u64, index: u64) -> Entry {
 }
 
 fn open(path: &Path) -> Result<(Writer, recovery::Recovered), WalError> {
-    Writer::open_sized(Folder::open(path)?, TAIL_BYTES_MAX, 2000)
+    Writer::open_sized(LogDir::open(path)?, TAIL_BYTES_MAX, 2000)
 }
 
 fn read_all(path: &Path, found: &recovery::Recovered) -> Vec<Entry> {
-    let folder = Folder::open(path).unwrap();
-    found.positions.iter().map(|position| recovery::read_entry(&folder, *position).unwrap()).collect()
+    let dir = LogDir::open(path).unwrap();
+    found.positions.iter().map(|position| recovery::read_entry(&dir, *position).unwrap()).collect()
 }
 
 /// Executes a random operation on the log and the model.
@@ -131,9 +131,9 @@ fn check(seed: u64, path: &Path, found: &recovery::Recovered, sure: &Model, unsu
     known.unwrap_or_else(|| panic!("seed {seed}: found {entries:?} {:?}, promised {sure:?}", found.marks)).clone()
 }
 
-fn round(seed: u64, folder: &Path) {
+fn round(seed: u64, dir: &Path) {
     let mut random = StdRng::seed_from_u64(seed);
-    let path = folder.join(seed.to_string());
+    let path = dir.join(seed.to_string());
     let mut sure = Model::default();
     let mut term = 1;
     for _ in 0..random.random_range(1..5) {
@@ -177,9 +177,9 @@ fn fits(writer: &Writer) -> bool {
 fn acknowledged_entries_survive_every_power_cut() {
     // Use memory if the system has such a folder, because the tests are about ordering and not about the disk.
     let memory = Path::new("/dev/shm");
-    let folder = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.unwrap();
+    let dir = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.unwrap();
     for seed in 0..4000 {
-        round(seed, folder.path());
+        round(seed, dir.path());
     }
 }
 
@@ -198,42 +198,42 @@ fn filled(path: &Path) -> Model {
 
 #[test]
 fn damage_in_an_earlier_segment_is_an_error_with_the_path() {
-    let folder = tempfile::tempdir().unwrap();
-    filled(folder.path());
-    let path = Folder::open(folder.path()).unwrap().segment(2);
+    let dir = tempfile::tempdir().unwrap();
+    filled(dir.path());
+    let path = LogDir::open(dir.path()).unwrap().segment(2);
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[1000] ^= 1;
     std::fs::write(&path, bytes).unwrap();
-    let error = open(folder.path()).err().unwrap().to_string();
+    let error = open(dir.path()).err().unwrap().to_string();
     assert!(error.contains("damaged") && error.contains(&path.display().to_string()), "{error}");
 }
 
 #[test]
 fn a_missing_segment_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    filled(folder.path());
-    std::fs::remove_file(Folder::open(folder.path()).unwrap().segment(3)).unwrap();
-    let error = open(folder.path()).err().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    filled(dir.path());
+    std::fs::remove_file(LogDir::open(dir.path()).unwrap().segment(3)).unwrap();
+    let error = open(dir.path()).err().unwrap();
     assert!(matches!(error, WalError::Gap { from: 0, .. }), "{error}");
 }
 
 #[test]
 fn purging_deletes_files_and_idle_restarts_do_not_accumulate_them() {
-    let folder = tempfile::tempdir().unwrap();
-    let model = filled(folder.path());
-    let list = || Folder::open(folder.path()).unwrap().segments().unwrap().len();
+    let dir = tempfile::tempdir().unwrap();
+    let model = filled(dir.path());
+    let list = || LogDir::open(dir.path()).unwrap().segments().unwrap().len();
     let before = list();
     assert!(before > 5);
-    let (mut writer, _) = open(folder.path()).unwrap();
+    let (mut writer, _) = open(dir.path()).unwrap();
     writer.purge(model.entries[98].log_id).unwrap();
     drop(writer);
     assert!(list() <= 3, "{} files", list());
     for _ in 0..20 {
-        drop(open(folder.path()).unwrap());
+        drop(open(dir.path()).unwrap());
     }
     assert!(list() <= 24, "{} files", list());
-    let (mut writer, found) = open(folder.path()).unwrap();
-    assert_eq!(read_all(folder.path(), &found), model.entries[99..]);
+    let (mut writer, found) = open(dir.path()).unwrap();
+    assert_eq!(read_all(dir.path(), &found), model.entries[99..]);
     writer.purge(model.entries[99].log_id).unwrap();
     assert_eq!(list(), 1);
 }

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::path::PathBuf;
 
-use super::files::{Folder, failed, write_at};
-use super::record::{self, HEADER_BYTES, Header, Marks, Record};
+use super::files::{LogDir, failed, write_at};
+use super::record::{self, HEADER_BYTES, Header, LogMetadata, Record};
 use super::recovery::{Position, Recovered, recover};
 use super::{SEGMENT_BYTES, WalError};
 use crate::types::{Entry, LogId, Vote};
@@ -15,7 +15,7 @@ const BUFFER_BYTES: usize = 1024 * 1024;
 
 /// Writer at the end of the log.
 pub struct Writer {
-    folder: Folder,
+    dir: LogDir,
     file: File,
     path: PathBuf,
     header: Header,
@@ -24,7 +24,7 @@ pub struct Writer {
     buffer: Vec<u8>,
     /// Last committed position that was written in a record.
     committed_written: Option<LogId>,
-    marks: Marks,
+    marks: LogMetadata,
     /// Closed segments and the highest index in each, oldest first.
     closed: VecDeque<(u64, Option<u64>)>,
     last_index: Option<u64>,
@@ -39,25 +39,25 @@ impl Writer {
     ///
     /// # Errors
     /// See [`WalError`].
-    pub fn open(folder: Folder, tail_bytes_max: usize) -> Result<(Self, Recovered), WalError> {
+    pub fn open(dir: LogDir, tail_bytes_max: usize) -> Result<(Self, Recovered), WalError> {
         let segment_bytes =
             if fault_injection::is_simulated() { fault_injection::SEGMENT_BYTES } else { SEGMENT_BYTES };
-        Self::open_sized(folder, tail_bytes_max, segment_bytes)
+        Self::open_sized(dir, tail_bytes_max, segment_bytes)
     }
 
     pub(super) fn open_sized(
-        folder: Folder,
+        dir: LogDir,
         tail_bytes_max: usize,
         segment_bytes: u64,
     ) -> Result<(Self, Recovered), WalError> {
-        let found = recover(&folder, tail_bytes_max)?;
+        let found = recover(&dir, tail_bytes_max)?;
         if let (Some(end), Some(last)) = (found.open_end, found.segments.last()) {
-            seal_torn(&folder, last.sequence, last.nonce, end)?;
+            seal_torn(&dir, last.sequence, last.nonce, end)?;
         }
         let sequence = found.segments.last().map_or(1, |last| last.sequence + 1);
-        let (file, path, header) = begin(&folder, sequence)?;
+        let (file, path, header) = begin(&dir, sequence)?;
         let mut writer = Self {
-            folder,
+            dir,
             file,
             path,
             header,
@@ -71,7 +71,7 @@ impl Writer {
             #[cfg(test)]
             synced: 0,
         };
-        writer.put(&Record::Marks(writer.marks.clone()));
+        writer.put(&Record::LogMetadata(writer.marks.clone()));
         writer.commit()?;
         writer.discard_purged()?;
         Ok((writer, found))
@@ -82,7 +82,7 @@ impl Writer {
     /// # Errors
     /// Returns an error if a full segment cannot be closed or the next one cannot be created.
     pub fn append(&mut self, entry: Entry) -> Result<Position, WalError> {
-        self.make_room()?;
+        self.reserve()?;
         let offset = self.offset + self.buffer.len() as u64;
         let index = entry.log_id.index;
         let before = self.buffer.len();
@@ -98,7 +98,7 @@ impl Writer {
     /// # Errors
     /// See [`Writer::append`].
     pub fn truncate(&mut self, index: u64) -> Result<(), WalError> {
-        self.make_room()?;
+        self.reserve()?;
         self.put(&Record::Truncate(index));
         self.marks.next = index;
         Ok(())
@@ -109,9 +109,9 @@ impl Writer {
     /// # Errors
     /// See [`Writer::append`].
     pub fn set_vote(&mut self, vote: Vote) -> Result<(), WalError> {
-        self.make_room()?;
+        self.reserve()?;
         self.marks.vote = Some(vote);
-        self.put(&Record::Marks(self.marks.clone()));
+        self.put(&Record::LogMetadata(self.marks.clone()));
         Ok(())
     }
 
@@ -125,10 +125,10 @@ impl Writer {
     /// # Errors
     /// Returns an error if writing, syncing or deleting files fails.
     pub fn purge(&mut self, upto: LogId) -> Result<(), WalError> {
-        self.make_room()?;
+        self.reserve()?;
         self.marks.purged = self.marks.purged.max(Some(upto));
         self.marks.next = self.marks.next.max(upto.index + 1);
-        self.put(&Record::Marks(self.marks.clone()));
+        self.put(&Record::LogMetadata(self.marks.clone()));
         // A segment may only be deleted once the log durably states that its entries are purged.
         self.commit()?;
         self.discard_purged()
@@ -173,7 +173,7 @@ impl Writer {
 
     fn put(&mut self, record: &Record) {
         match record {
-            Record::Marks(marks) => self.committed_written = marks.committed,
+            Record::LogMetadata(marks) => self.committed_written = marks.committed,
             Record::Committed(committed) => self.committed_written = Some(*committed),
             Record::Entry(_) | Record::Truncate(_) | Record::Seal => {}
         }
@@ -181,7 +181,7 @@ impl Writer {
     }
 
     /// Writes the buffer if it is full, and starts the next segment if the current one is full.
-    fn make_room(&mut self) -> Result<(), WalError> {
+    fn reserve(&mut self) -> Result<(), WalError> {
         if self.buffer.len() >= BUFFER_BYTES {
             self.write()?;
         }
@@ -193,9 +193,9 @@ impl Writer {
         self.put(&Record::Seal);
         self.commit_sealed()?;
         self.closed.push_back((self.header.sequence, self.last_index.take()));
-        (self.file, self.path, self.header) = begin(&self.folder, self.header.sequence + 1)?;
+        (self.file, self.path, self.header) = begin(&self.dir, self.header.sequence + 1)?;
         self.offset = HEADER_BYTES as u64;
-        self.put(&Record::Marks(self.marks.clone()));
+        self.put(&Record::LogMetadata(self.marks.clone()));
         Ok(())
     }
 
@@ -208,7 +208,7 @@ impl Writer {
         let first = self.marks.first();
         let is_gone = |last: Option<u64>| last.is_none_or(|last| last < first);
         while let Some((sequence, _)) = self.closed.front().copied().filter(|(_, last)| is_gone(*last)) {
-            self.folder.discard(sequence)?;
+            self.dir.discard(sequence)?;
             self.closed.pop_front();
         }
         Ok(())
@@ -221,9 +221,9 @@ impl Writer {
 }
 
 /// Creates the next segment with a durable header.
-fn begin(folder: &Folder, sequence: u64) -> Result<(File, PathBuf, Header), WalError> {
-    let path = folder.segment(sequence);
-    let file = folder.create(sequence)?;
+fn begin(dir: &LogDir, sequence: u64) -> Result<(File, PathBuf, Header), WalError> {
+    let path = dir.segment(sequence);
+    let file = dir.create(sequence)?;
     let header = Header { sequence, nonce: rand::random() };
     write_at(&file, &path, 0, &header.encode())?;
     file.sync_data().map_err(failed("sync", &path))?;
@@ -231,8 +231,8 @@ fn begin(folder: &Folder, sequence: u64) -> Result<(File, PathBuf, Header), WalE
 }
 
 /// Seals a segment that ends with an interrupted write. Data after the last valid record is discarded.
-fn seal_torn(folder: &Folder, sequence: u64, nonce: u64, end: u64) -> Result<(), WalError> {
-    let path = folder.segment(sequence);
+fn seal_torn(dir: &LogDir, sequence: u64, nonce: u64, end: u64) -> Result<(), WalError> {
+    let path = dir.segment(sequence);
     let file = File::options().write(true).open(&path).map_err(failed("open", &path))?;
     file.set_len(end).map_err(failed("cut", &path))?;
     let mut seal = Vec::new();

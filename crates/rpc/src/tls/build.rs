@@ -25,7 +25,7 @@ pub(super) fn all(role: &Role, settings: &Tls, given: &RuntimeCertificates) -> R
         if !settings.has_identity() && given.identity.is_none() {
             return Ok(None);
         }
-        let mut config = server_config(settings, (given, &[], false), &mut current.shown)?;
+        let mut config = server_config(settings, (given, &[], false), &mut current.presented)?;
         config.alpn_protocols = vec![version.to_vec()];
         Ok(Some(Arc::new(config)))
     };
@@ -34,10 +34,10 @@ pub(super) fn all(role: &Role, settings: &Tls, given: &RuntimeCertificates) -> R
     let rpc = &settings.internal_rpc;
     if role.is_server && rpc.has_identity() {
         let agents = (given, &given.of_agents[..], role.accepts_no_client_cert);
-        current.rpc_in = Some(Arc::new(server_config(rpc, agents, &mut current.shown)?));
+        current.rpc_in = Some(Arc::new(server_config(rpc, agents, &mut current.presented)?));
     }
     if rpc.has_authorities() {
-        current.rpc_out = Some(Arc::new(client_config(rpc, names(settings), given, &mut current.shown)?));
+        current.rpc_out = Some(Arc::new(client_config(rpc, names(settings), given, &mut current.presented)?));
     }
     Ok(current)
 }
@@ -77,7 +77,7 @@ pub(super) fn authorities(settings: &TlsProtocol, more: &[CertificateDer<'static
 fn identity(
     settings: &TlsProtocol,
     given: &RuntimeCertificates,
-    shown: &mut Vec<PresentedCertificate>,
+    presented: &mut Vec<PresentedCertificate>,
 ) -> Result<Option<Identity>, TlsError> {
     let (cert, key): (&Path, &Path) = match (&settings.cert_file, &settings.key_file) {
         (None, None) => return Ok(given.identity.as_ref().map(|(chain, key)| (chain.clone(), key.clone_key()))),
@@ -86,9 +86,9 @@ fn identity(
     };
     let chain = read_certificates(cert)?;
     if let Some(time) = chain.first().and_then(|first| validity(first))
-        && shown.iter().all(|known| known.file != cert)
+        && presented.iter().all(|known| known.file != cert)
     {
-        shown.push(PresentedCertificate { file: cert.to_owned(), time });
+        presented.push(PresentedCertificate { file: cert.to_owned(), time });
     }
     Ok(Some((chain, read_key(key)?)))
 }
@@ -113,7 +113,7 @@ fn unusable(settings: &TlsProtocol, error: &rustls::Error) -> TlsError {
 fn server_config(
     settings: &TlsProtocol,
     (given, agents, accepts_no_client_cert): (&RuntimeCertificates, &[CertificateDer<'static>], bool),
-    shown: &mut Vec<PresentedCertificate>,
+    presented: &mut Vec<PresentedCertificate>,
 ) -> Result<ServerConfig, TlsError> {
     let provider = algorithms(settings)?;
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
@@ -124,7 +124,7 @@ fn server_config(
     } else {
         builder.with_no_client_auth()
     };
-    let (chain, key) = identity(settings, given, shown)?.ok_or(TlsError::HalfAnIdentity)?;
+    let (chain, key) = identity(settings, given, presented)?.ok_or(TlsError::HalfAnIdentity)?;
     builder.with_single_cert(chain, key).map_err(|error| unusable(settings, &error))
 }
 
@@ -132,7 +132,7 @@ fn client_config(
     settings: &TlsProtocol,
     names: Names,
     given: &RuntimeCertificates,
-    shown: &mut Vec<PresentedCertificate>,
+    presented: &mut Vec<PresentedCertificate>,
 ) -> Result<ClientConfig, TlsError> {
     let provider = algorithms(settings)?;
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
@@ -140,7 +140,7 @@ fn client_config(
         .map_err(|error| refused(&error))?;
     let trust = ServerTrust::new(provider, authorities(settings, &given.of_servers)?, names);
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(trust));
-    match identity(settings, given, shown)? {
+    match identity(settings, given, presented)? {
         None => Ok(builder.with_no_client_auth()),
         Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| unusable(settings, &error)),
     }

@@ -26,9 +26,9 @@ fn now() -> i64 {
 }
 
 /// Returns the remaining lifetime of the certificate that expires first.
-pub(super) fn soonest(shown: &[PresentedCertificate]) -> Option<Duration> {
+pub(super) fn soonest(presented: &[PresentedCertificate]) -> Option<Duration> {
     let now = now();
-    shown.iter().map(|it| it.time.left(now)).min()
+    presented.iter().map(|it| it.time.left(now)).min()
 }
 
 /// Returns whether the certificate expires soon enough for a warning.
@@ -38,12 +38,12 @@ fn is_near(time: Validity, now: i64) -> bool {
 
 /// Logs a warning for each certificate that expires soon, at most once per [`WARN_INTERVAL`]. `warned` is the time of
 /// the last warning.
-pub(super) fn warn(shown: &[PresentedCertificate], warned: &mut Option<Instant>) {
+pub(super) fn warn(presented: &[PresentedCertificate], warned: &mut Option<Instant>) {
     if warned.is_some_and(|at| at.elapsed() < WARN_INTERVAL) {
         return;
     }
     let now = now();
-    for PresentedCertificate { file, time } in shown.iter().filter(|it| is_near(it.time, now)) {
+    for PresentedCertificate { file, time } in presented.iter().filter(|it| is_near(it.time, now)) {
         *warned = Some(Instant::now());
         let left = humantime::format_duration(time.left(now));
         tracing::warn!(

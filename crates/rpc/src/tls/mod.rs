@@ -18,16 +18,16 @@ use tokio_rustls::server::TlsStream;
 
 mod build;
 mod expiry;
-mod reason;
+mod handshake_errors;
 mod rpc;
 
-pub use reason::reason;
+pub use handshake_errors::reason;
 pub use rpc::Dial;
 
 use expiry::PresentedCertificate;
 
 /// Interval at which the files are checked for changes.
-pub const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+pub const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Role of this agent in TLS handshakes.
 #[derive(Clone, Debug, Default)]
@@ -70,7 +70,7 @@ struct Current {
     grpc: Option<Arc<ServerConfig>>,
     rpc_in: Option<Arc<ServerConfig>>,
     rpc_out: Option<Arc<ClientConfig>>,
-    shown: Vec<PresentedCertificate>,
+    presented: Vec<PresentedCertificate>,
 }
 
 /// Version of a file: its path, size and modification time.
@@ -134,7 +134,7 @@ impl AgentTls {
     pub async fn follow_files(self: Arc<Self>, interval: Duration) {
         let mut warned = None;
         loop {
-            expiry::warn(&self.current.load().shown, &mut warned);
+            expiry::warn(&self.current.load().presented, &mut warned);
             tokio::time::sleep(interval).await;
             let settings = self.settings.load_full();
             if *self.seen.lock().unwrap_or_else(PoisonError::into_inner) == stamps(&settings) {
@@ -152,7 +152,7 @@ impl AgentTls {
     /// Returns the remaining lifetime of the certificate that expires first; `None` if the agent has no certificate.
     #[must_use]
     pub fn expires_in(&self) -> Option<Duration> {
-        expiry::soonest(&self.current.load().shown)
+        expiry::soonest(&self.current.load().presented)
     }
 
     /// Performs the TLS handshake with an HTTPS client, with a timeout.
@@ -200,8 +200,8 @@ fn stamps(settings: &Tls) -> Vec<Stamp> {
     for protocol in [&settings.https, &settings.internal_rpc, &settings.grpc] {
         paths.extend(files(protocol).cloned());
         // The modification time of a folder does not change when a file in it is overwritten.
-        if let Some(folder) = protocol.ca_path.as_ref().and_then(|folder| std::fs::read_dir(folder).ok()) {
-            paths.extend(folder.flatten().map(|entry| entry.path()).take(client::tls::CA_FILES_MAX));
+        if let Some(dir) = protocol.ca_path.as_ref().and_then(|dir| std::fs::read_dir(dir).ok()) {
+            paths.extend(dir.flatten().map(|entry| entry.path()).take(client::tls::CA_FILES_MAX));
         }
     }
     paths.sort();

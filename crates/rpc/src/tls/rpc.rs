@@ -28,10 +28,10 @@ const UNREAD_MAX: usize = 16 * 1024;
 
 /// Sends the response to a rejected client. Its data is read first, because closing the socket with unread data would
 /// reset the connection and discard the response.
-async fn turn_away(mut stream: TcpStream, answer: &[u8]) -> io::Result<()> {
+async fn turn_away(mut stream: TcpStream, response: &[u8]) -> io::Result<()> {
     let mut unread = vec![0; 4096];
     let mut total = stream.read(&mut unread).await?;
-    stream.write_all(answer).await?;
+    stream.write_all(response).await?;
     stream.shutdown().await?;
     while total < UNREAD_MAX {
         match stream.read(&mut unread).await? {
@@ -60,8 +60,8 @@ impl Dial {
         match self {
             Self::Plain => Ok(Wire::plain(stream)),
             Self::Tls(config, name) => {
-                let shaken = TlsConnector::from(config).connect(name, stream).await;
-                shaken.map(Wire::tls).map_err(|error| format!("TLS: {}", reason(&error)))
+                let handshake = TlsConnector::from(config).connect(name, stream).await;
+                handshake.map(Wire::tls).map_err(|error| format!("TLS: {}", reason(&error)))
             }
         }
     }
@@ -137,8 +137,8 @@ impl AgentTls {
         };
         let stream =
             TlsAcceptor::from(config).accept(stream).await.map_err(|error| format!("TLS: {}", reason(&error)))?;
-        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let certificate = shown.map(|shown| shown.clone().into_owned());
+        let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let certificate = presented.map(|presented| presented.clone().into_owned());
         tracing::trace!(target: "agent::tls", %peer, version = ?stream.get_ref().1.protocol_version(), "RPC over TLS");
         Ok((Wire::tls(stream), Caller { certificate, is_private: true }))
     }
@@ -148,8 +148,8 @@ impl AgentTls {
     /// # Errors
     /// Returns the reason why it cannot.
     pub fn check_known(&self, caller: &Caller) -> Result<(), String> {
-        let is_stranger = self.settings.load().internal_rpc.verify_incoming && caller.certificate.is_none();
-        if is_stranger { Err("it has no certificate".to_owned()) } else { Ok(()) }
+        let lacks_certificate = self.settings.load().internal_rpc.verify_incoming && caller.certificate.is_none();
+        if lacks_certificate { Err("it has no certificate".to_owned()) } else { Ok(()) }
     }
 
     /// Checks that the client can use `auto_encrypt` and `auto_config`: they must be enabled, and the connection must

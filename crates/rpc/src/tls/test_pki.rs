@@ -6,26 +6,26 @@ use config::TlsProtocol;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 
 /// Certificate authority with its files in a separate folder.
-pub(super) struct Authority {
-    folder: tempfile::TempDir,
+pub(super) struct TestCa {
+    dir: tempfile::TempDir,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl TestCa {
     pub(super) fn new(name: &str) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary folder");
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::new(vec!["server.dc1.consul".to_owned()]).expect("a name");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
-        let made = params.self_signed(&key).expect("a certificate");
-        std::fs::write(folder.path().join("ca.pem"), made.pem()).expect("written");
-        std::fs::write(folder.path().join("ca.key"), key.serialize_pem()).expect("written");
-        Self { folder, issuer: Issuer::new(params, key) }
+        let created = params.self_signed(&key).expect("a certificate");
+        std::fs::write(dir.path().join("ca.pem"), created.pem()).expect("written");
+        std::fs::write(dir.path().join("ca.key"), key.serialize_pem()).expect("written");
+        Self { dir, issuer: Issuer::new(params, key) }
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// Issues a certificate for a name, valid until the end of a year.
@@ -34,14 +34,14 @@ impl Authority {
         let mut params = CertificateParams::new(vec![name.to_owned()]).expect("a name");
         params.not_before = date_time_ymd(2020, 1, 1);
         params.not_after = date_time_ymd(until, 12, 31);
-        let made = params.signed_by(&key, &self.issuer).expect("a certificate");
-        std::fs::write(self.path(&format!("{file}.pem")), made.pem()).expect("written");
+        let created = params.signed_by(&key, &self.issuer).expect("a certificate");
+        std::fs::write(self.path(&format!("{file}.pem")), created.pem()).expect("written");
         std::fs::write(self.path(&format!("{file}.key")), key.serialize_pem()).expect("written");
     }
 
     /// Returns settings that trust this authority and use one of its certificates.
-    pub(super) fn settings(&self, shown: Option<&str>) -> TlsProtocol {
-        let path = |ending: &str| shown.map(|name| self.path(&format!("{name}.{ending}")));
+    pub(super) fn settings(&self, presented: Option<&str>) -> TlsProtocol {
+        let path = |ending: &str| presented.map(|name| self.path(&format!("{name}.{ending}")));
         trusting(&self.path("ca.pem"), path("pem"), path("key"))
     }
 }

@@ -10,19 +10,19 @@ use tokio_rustls::TlsConnector;
 use super::*;
 
 struct Files {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Files {
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// Issues a new certificate and trusts it.
     fn renew(&self) {
-        let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).expect("a certificate");
-        std::fs::write(self.path("cert.pem"), made.cert.pem()).expect("written");
-        std::fs::write(self.path("key.pem"), made.signing_key.serialize_pem()).expect("written");
+        let created = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).expect("a certificate");
+        std::fs::write(self.path("cert.pem"), created.cert.pem()).expect("written");
+        std::fs::write(self.path("key.pem"), created.signing_key.serialize_pem()).expect("written");
     }
 
     fn settings(&self) -> Tls {
@@ -56,13 +56,13 @@ fn load(settings: &Tls) -> Result<Arc<AgentTls>, TlsError> {
 }
 
 fn files() -> Files {
-    let files = Files { folder: tempfile::tempdir().expect("a temporary folder") };
+    let files = Files { dir: tempfile::tempdir().expect("a temporary folder") };
     files.renew();
     files
 }
 
 /// Opens one connection to the listener and returns the received data or the client's error.
-async fn greet(server: &Arc<AgentTls>, client: &TlsSettings) -> Result<String, String> {
+async fn handshake(server: &Arc<AgentTls>, client: &TlsSettings) -> Result<String, String> {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback can be bound");
     let address = listener.local_addr().expect("bound");
     let server = Arc::clone(server);
@@ -86,18 +86,18 @@ async fn greet(server: &Arc<AgentTls>, client: &TlsSettings) -> Result<String, S
 async fn changed_files_are_reloaded_unless_they_are_invalid() {
     let files = files();
     let server = load(&files.settings()).expect("usable");
-    assert_eq!(greet(&server, &files.client(false)).await.as_deref(), Ok("hello"));
+    assert_eq!(handshake(&server, &files.client(false)).await.as_deref(), Ok("hello"));
     files.renew();
-    greet(&server, &files.client(false))
+    handshake(&server, &files.client(false))
         .await
         .expect_err("the client trusts the new one, the server shows the old one");
     server.reload(&files.settings()).expect("usable");
-    assert_eq!(greet(&server, &files.client(false)).await.as_deref(), Ok("hello"));
+    assert_eq!(handshake(&server, &files.client(false)).await.as_deref(), Ok("hello"));
     let trusting = files.client(false).client_config(&[]);
     std::fs::write(files.path("key.pem"), "garbage").expect("written");
     let error = server.reload(&files.settings()).expect_err("no key").to_string();
     assert!(error.contains("key.pem"), "{error}");
-    assert_eq!(greet(&server, &files.client(false)).await.as_deref(), Ok("hello"), "the last good one stays");
+    assert_eq!(handshake(&server, &files.client(false)).await.as_deref(), Ok("hello"), "the last good one stays");
     drop(trusting);
 }
 
@@ -105,8 +105,8 @@ async fn changed_files_are_reloaded_unless_they_are_invalid() {
 async fn clients_without_a_required_certificate_are_rejected() {
     let files = files();
     let server = load(&files.https(|settings| TlsProtocol { verify_incoming: true, ..settings })).expect("usable");
-    assert_eq!(greet(&server, &files.client(true)).await.as_deref(), Ok("hello"));
-    greet(&server, &files.client(false)).await.expect_err("nobody");
+    assert_eq!(handshake(&server, &files.client(true)).await.as_deref(), Ok("hello"));
+    handshake(&server, &files.client(false)).await.expect_err("nobody");
 }
 
 #[tokio::test]
@@ -140,11 +140,11 @@ async fn changed_files_are_detected_and_the_earliest_expiration_is_known() {
     let left = server.expires_in().expect("a certificate is shown");
     assert!(left > Duration::from_hours(24 * 365), "{left:?}");
     let following = tokio::spawn(server.clone().follow_files(Duration::from_millis(10)));
-    let made = test_pki::Authority::new("of the new certificate");
-    made.issue("new", "localhost", 2021);
+    let created = test_pki::TestCa::new("of the new certificate");
+    created.issue("new", "localhost", 2021);
     // Writes a file of another length, because two writes can have the same modification time.
     for (from, to) in [("new.key", "key.pem"), ("new.pem", "cert.pem")] {
-        let text = std::fs::read_to_string(made.path(from)).expect("made");
+        let text = std::fs::read_to_string(created.path(from)).expect("made");
         std::fs::write(files.path(to), format!("{text}\n\n")).expect("written");
     }
     while server.expires_in() != Some(Duration::ZERO) {

@@ -28,13 +28,13 @@ pub(super) async fn addresses(cloud: &Cloud<'_>) -> Result<Vec<String>, String> 
     };
     let name = format!("{}.{}.", cloud.required("service", "")?.trim_matches('.'), domain.trim_matches('.'));
     let name = Name::from_ascii(&name).map_err(|error| format!("{name} is not a DNS name: {error}"))?;
-    let records = ask(GROUP, &name, wait).await.map_err(|error| format!("multicast DNS: {error}"))?;
+    let records = send_query(GROUP, &name, wait).await.map_err(|error| format!("multicast DNS: {error}"))?;
     let found = instances(&records).into_iter().filter(|it| is_on(if it.is_ipv4() { "v4" } else { "v6" }));
     Ok(found.map(|address| address.to_string()).collect())
 }
 
 /// Queries the instances of a service and collects the records of all responses.
-async fn ask(group: SocketAddr, name: &Name, wait: Duration) -> std::io::Result<Vec<Record>> {
+async fn send_query(group: SocketAddr, name: &Name, wait: Duration) -> std::io::Result<Vec<Record>> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
     let mut query = Message::query();
     query.add_query(Query::query(name.clone(), RecordType::PTR));
@@ -88,7 +88,7 @@ mod tests {
             message.add_additional(Record::from_rdata(host, 10, RData::A(A::new(10, 0, 0, 1))));
             responder.send_to(&message.to_vec().unwrap(), from).await.unwrap();
         });
-        let records = ask(group, &name("_consul._tcp.local."), Duration::from_millis(500)).await.unwrap();
+        let records = send_query(group, &name("_consul._tcp.local."), Duration::from_millis(500)).await.unwrap();
         answering.await.unwrap();
         let found: Vec<String> = instances(&records).iter().map(ToString::to_string).collect();
         assert_eq!(found, ["10.0.0.1:8301"]);

@@ -6,10 +6,10 @@ mod aws_credentials;
 mod azure;
 mod gce;
 pub mod kubernetes;
-mod lists;
 mod mdns;
 mod openstack;
-mod signed;
+mod signing_providers;
+mod token_providers;
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of pages of a list.
 const PAGES_MAX: usize = 50;
 /// Maximum number of characters of an error response in an error message.
-const SHOWN_CHARACTERS_MAX: usize = 300;
+const ERROR_CHARACTERS_MAX: usize = 300;
 
 /// Function that reads an environment variable.
 type Variable = dyn Fn(&str) -> Option<String> + Send + Sync;
@@ -48,18 +48,18 @@ async fn find(provider: &Provider, variable: &Variable) -> Result<Vec<String>, S
     let cloud = Cloud { provider, variable };
     let search = async {
         match provider.name.as_str() {
-            "aliyun" => signed::aliyun(&cloud).await,
+            "aliyun" => signing_providers::aliyun(&cloud).await,
             "aws" => aws::addresses(&cloud).await,
             "azure" => azure::addresses(&cloud).await,
-            "digitalocean" => lists::digitalocean(&cloud).await,
+            "digitalocean" => token_providers::digitalocean(&cloud).await,
             "gce" => gce::addresses(&cloud).await,
-            "hcloud" => lists::hcloud(&cloud).await,
-            "linode" => lists::linode(&cloud).await,
+            "hcloud" => token_providers::hcloud(&cloud).await,
+            "linode" => token_providers::linode(&cloud).await,
             "mdns" => mdns::addresses(&cloud).await,
             "os" => openstack::addresses(&cloud).await,
-            "packet" => lists::packet(&cloud).await,
-            "scaleway" => lists::scaleway(&cloud).await,
-            "tencentcloud" => signed::tencentcloud(&cloud).await,
+            "packet" => token_providers::packet(&cloud).await,
+            "scaleway" => token_providers::scaleway(&cloud).await,
+            "tencentcloud" => signing_providers::tencentcloud(&cloud).await,
             _ => return kubernetes::addresses(&provider.clone().into()).await,
         }
         .and_then(|found| {
@@ -139,13 +139,13 @@ async fn send_to(
     };
     let headers = headers.iter().map(header).collect::<Result<Vec<_>, String>>()?;
     // The query string may contain a token.
-    let shown = url.split('?').next().unwrap_or_default();
+    let rendered = url.split('?').next().unwrap_or_default();
     let credential = Credential::Headers(&headers);
     let response = exchange(url, authorities, credential, sent, RESPONSE_BYTES_MAX).await;
-    let (status, headers, body) = response.map_err(|cause| format!("{shown}: {cause}"))?;
+    let (status, headers, body) = response.map_err(|cause| format!("{rendered}: {cause}"))?;
     if !(200..300).contains(&status) {
-        let text: String = String::from_utf8_lossy(&body).trim().chars().take(SHOWN_CHARACTERS_MAX).collect();
-        return Err(format!("{shown}: status {status}: {text}"));
+        let text: String = String::from_utf8_lossy(&body).trim().chars().take(ERROR_CHARACTERS_MAX).collect();
+        return Err(format!("{rendered}: status {status}: {text}"));
     }
     Ok(Response { headers, body })
 }

@@ -38,14 +38,14 @@ fn cpu() -> Duration {
 }
 
 /// Checks that a join does not wait for the streams that are held open.
-async fn honest_join_is_quick(target: &Pool, name: &str) {
-    let honest = pool(name).await;
+async fn valid_join_is_quick(target: &Pool, name: &str) {
+    let valid = pool(name).await;
     let started = Instant::now();
-    let (contacted, errors) = honest.join(&[target.local().addr]).await;
+    let (contacted, errors) = valid.join(&[target.local().addr]).await;
     assert_eq!(contacted, 1, "{errors:?}");
     assert!(started.elapsed() < Timing::local().stream_timeout, "took {:?}", started.elapsed());
     assert!(target.members().iter().any(|m| *m.name == *name));
-    honest.shutdown().await;
+    valid.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -63,7 +63,7 @@ async fn garbage_does_not_stop_the_pool() {
     for _ in 0..400 {
         open.push(TcpStream::connect(addr).await.unwrap());
     }
-    honest_join_is_quick(&target, "first").await;
+    valid_join_is_quick(&target, "first").await;
 
     // Send prefixes of a push/pull with a large declared size, keep the streams open, and send various datagrams.
     let promise = [
@@ -89,7 +89,7 @@ async fn garbage_does_not_stop_the_pool() {
         udp.send_to(&[byte, 1, 0, 0], addr).await.unwrap();
         udp.send_to(&[byte; 1400], addr).await.unwrap();
     }
-    honest_join_is_quick(&target, "second").await;
+    valid_join_is_quick(&target, "second").await;
 
     // The pool must be idle while all these streams are open.
     let before = cpu();
@@ -102,8 +102,8 @@ async fn garbage_does_not_stop_the_pool() {
     // An invalid first byte closes the stream without a response.
     let mut wrong = TcpStream::connect(addr).await.unwrap();
     wrong.write_all(&[99]).await.unwrap();
-    let mut answer = Vec::new();
-    let ended = timeout(Duration::from_secs(5), wrong.read_to_end(&mut answer)).await;
-    assert!(ended.is_ok() && answer.is_empty(), "{ended:?} {answer:?}");
+    let mut response = Vec::new();
+    let ended = timeout(Duration::from_secs(5), wrong.read_to_end(&mut response)).await;
+    assert!(ended.is_ok() && response.is_empty(), "{ended:?} {response:?}");
     target.shutdown().await;
 }

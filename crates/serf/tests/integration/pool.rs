@@ -8,7 +8,7 @@ use std::time::Duration;
 use serf::{Admission, Pool, PoolConfig, PoolError, PoolEvent, Status, Timing};
 use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn config(name: &str) -> PoolConfig {
     let bind: SocketAddr = "127.0.0.1:0".parse().unwrap();
@@ -41,7 +41,7 @@ async fn see(pool: &Pool, name: &str, wanted: Status) {
             let _ = timeout(Duration::from_millis(100), events.recv()).await;
         }
     };
-    if timeout(PATIENCE, seen).await.is_err() {
+    if timeout(TIMEOUT, seen).await.is_err() {
         panic!("{name} is not {wanted:?}: {:?}", pool.members());
     }
 }
@@ -60,7 +60,7 @@ async fn two_pools_join_change_tags_send_events_and_leave() {
     a.user_event("deploy", b"now", false).await.unwrap();
     let (mut tags, mut deploy) = (false, false);
     while !(tags && deploy) {
-        match timeout(PATIENCE, events.recv()).await.unwrap().unwrap() {
+        match timeout(TIMEOUT, events.recv()).await.unwrap().unwrap() {
             PoolEvent::Update(member) => tags |= member.tags.get("role").is_some_and(|role| role == "web"),
             PoolEvent::UserEvent(event) => deploy |= event.name == "deploy" && event.payload == b"now",
             _ => {}
@@ -69,7 +69,7 @@ async fn two_pools_join_change_tags_send_events_and_leave() {
     let long = BTreeMap::from([("long".to_owned(), "x".repeat(600))]);
     assert!(matches!(a.set_tags(&long).await, Err(PoolError::Command(_))));
 
-    a.leave(PATIENCE).await;
+    a.leave(TIMEOUT).await;
     a.shutdown().await;
     see(&b, "a", Status::Left).await;
     assert_eq!(b.stats()["left"], "1");
@@ -112,7 +112,7 @@ async fn a_killed_node_fails_is_forced_out_and_returns_at_another_address() {
             events.recv().await.unwrap();
         }
     };
-    timeout(PATIENCE, accepted).await.expect("the new address is accepted");
+    timeout(TIMEOUT, accepted).await.expect("the new address is accepted");
     assert_eq!(b.members()[2].status, Status::Alive);
 
     c.shutdown().await;
@@ -127,7 +127,7 @@ async fn a_killed_node_fails_is_forced_out_and_returns_at_another_address() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, gone).await.expect("pruned everywhere");
+    timeout(TIMEOUT, gone).await.expect("pruned everywhere");
     assert_eq!(a.members().len(), 2);
 }
 
@@ -143,7 +143,7 @@ async fn a_node_rejoins_through_known_peers_on_disk() {
 
     let b = Pool::start(remembering("b", &path)).await.unwrap();
     see(&b, "a", Status::Alive).await;
-    b.leave(PATIENCE).await;
+    b.leave(TIMEOUT).await;
     b.shutdown().await;
     assert_eq!(std::fs::read_to_string(&path).unwrap(), "");
 }
@@ -162,7 +162,7 @@ async fn known_peers_are_on_disk_before_the_end_and_stay_while_nobody_answers() 
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, written).await.expect("the peer is written while the node runs");
+    timeout(TIMEOUT, written).await.expect("the peer is written while the node runs");
     b.shutdown().await;
 
     a.shutdown().await;

@@ -81,11 +81,11 @@ async fn adopt_roots(context: &LeaderContext, primary: &str, index: u64) -> Resu
         return Err(error);
     }
     let unexpected = || RequestError::new(ErrorKind::Failed, "unexpected response from the primary datacenter");
-    let ask = |action| context.local.call_datacenter(primary, context.tokens.replication(), action);
+    let send_request = |action| context.local.call_datacenter(primary, context.tokens.replication(), action);
     let wait_ms = u64::try_from(limits::COPY_WAIT.as_millis()).unwrap_or(u64::MAX);
     let options = ReadOptions { min_index: index, wait_ms, form: Form::Json, ..ReadOptions::default() };
     let Response::Read(meta, Body::Json { json, .. }) =
-        ask(Action::Read(options, Query::Mesh(MeshQuery::CaRoots))).await?
+        send_request(Action::Read(options, Query::Mesh(MeshQuery::CaRoots))).await?
     else {
         return Err(unexpected());
     };
@@ -94,7 +94,8 @@ async fn adopt_roots(context: &LeaderContext, primary: &str, index: u64) -> Resu
         return Ok(meta.index);
     }
     let (key, request) = connect_ca::new_intermediate(&roots)?;
-    let Response::Json(certificate) = ask(Action::Cluster(Cluster::SignIntermediate { request })).await? else {
+    let Response::Json(certificate) = send_request(Action::Cluster(Cluster::SignIntermediate { request })).await?
+    else {
         return Err(unexpected());
     };
     let certificate = serde_json::from_slice(&certificate).map_err(|_| unexpected())?;

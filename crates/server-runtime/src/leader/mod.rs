@@ -126,10 +126,10 @@ async fn lead(context: &LeaderContext) {
     let mut coordinates_due = interval(COORDINATE_INTERVAL);
     coordinates_due.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut reaper = TombstoneReaper::new();
-    let began = Instant::now();
-    let mut next_pass = began;
+    let started = Instant::now();
+    let mut next_pass = started;
     let mut members =
-        Members { limiter: FailureLimiter::new(context.failure_limit_percent), began, is_limiting: false };
+        Members { limiter: FailureLimiter::new(context.failure_limit_percent), started, is_limiting: false };
     loop {
         tokio::select! {
             () = tokio::time::sleep_until(next_pass) => {
@@ -147,7 +147,7 @@ async fn lead(context: &LeaderContext) {
             _ = coordinates_due.tick() => write_coordinates(context).await,
             _ = tombstones_due.tick() => {
                 limit_history(context).await;
-                reap_tombstones(context, &mut reaper, began.elapsed()).await;
+                reap_tombstones(context, &mut reaper, started.elapsed()).await;
             }
         }
     }
@@ -170,7 +170,7 @@ async fn write_autopilot(context: &LeaderContext) {
 struct Members {
     limiter: FailureLimiter,
     /// Start of the leadership, used as time zero of the failure limit.
-    began: Instant,
+    started: Instant,
     /// The limit is active; used to log changes only once.
     is_limiting: bool,
 }
@@ -202,17 +202,17 @@ impl Members {
             context.lan.members().iter().map(|member| member_tags::agent_member(member)).collect();
         let view = context.raft.reader().view();
         let writes = reconcile(&view, &members, &context.node, &context.datacenter);
-        let plan = self.limiter.plan(writes, &view, &members, &context.datacenter, self.began.elapsed());
+        let plan = self.limiter.plan(writes, &view, &members, &context.datacenter, self.started.elapsed());
         self.report(&plan);
         for write in plan.free {
             written(context, write).await?;
         }
         for write in plan.turns {
             let done = written(context, write).await;
-            self.limiter.turned(self.began.elapsed());
+            self.limiter.turned(self.started.elapsed());
             done?;
         }
-        Some(plan.again_at.map(|at| self.began + at))
+        Some(plan.again_at.map(|at| self.started + at))
     }
 
     /// Updates the metric for nodes held back by the failure limit, and logs when the limit becomes active or inactive.
@@ -315,8 +315,8 @@ async fn limit_history(context: &LeaderContext) {
     }
 }
 
-async fn reap_tombstones(context: &LeaderContext, reaper: &mut TombstoneReaper, since_began: Duration) {
-    let Some(command) = reaper.tick(since_began, &context.raft.reader().load()) else { return };
+async fn reap_tombstones(context: &LeaderContext, reaper: &mut TombstoneReaper, since_start: Duration) {
+    let Some(command) = reaper.tick(since_start, &context.raft.reader().load()) else { return };
     if let Err(ProposeError::Failed(error)) = context.raft.propose(command.encode().into()).await {
         tracing::warn!(target: "agent::leader", %error, "failed to reap tombstones, will retry");
     }

@@ -43,7 +43,7 @@ pub(super) async fn maintain_peerings(context: &Arc<LeaderContext>) {
     while context.raft.ready_to_read(Consistency::Consistent).await.is_err() {
         sleep(RETRY_INTERVAL).await;
     }
-    let began = Instant::now();
+    let started = Instant::now();
     let mut links: HashMap<LinkKey, AbortOnDropHandle<()>> = HashMap::new();
     loop {
         let (peerings, watches) = {
@@ -60,7 +60,7 @@ pub(super) async fn maintain_peerings(context: &Arc<LeaderContext>) {
             links.entry(key).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(maintain_link(context, peering))));
         }
         for peering in &peerings {
-            let is_silent = || context.local.peers_heard().last(&peering.id, began).elapsed() > PEERING_SILENCE_MAX;
+            let is_silent = || context.local.peer_contacts().last(&peering.id, started).elapsed() > PEERING_SILENCE_MAX;
             if !peering.is_dialer() && peering.state == PeeringState::Active && is_silent() {
                 set_state(context, &peering.id, PeeringState::Failing).await;
             }
@@ -79,16 +79,16 @@ async fn maintain_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
         _ => {}
     }
     let mut pause = limits::RETRY_FIRST;
-    let mut heard = Instant::now();
+    let mut last_contact = Instant::now();
     let mut is_lost = false;
     loop {
         let Some(peering) = current(&context, &peering.id) else { return };
-        let (name, before) = (&peering.name, heard);
+        let (name, before) = (&peering.name, last_contact);
         let ended = match dial::connect(&peering).await {
-            Ok(connection) => replicate(&context, &peering, &connection, &mut heard).await,
+            Ok(connection) => replicate(&context, &peering, &connection, &mut last_contact).await,
             Err(cause) => DisconnectReason::Lost(cause),
         };
-        if heard > before {
+        if last_contact > before {
             (pause, is_lost) = (limits::RETRY_FIRST, false);
         }
         match ended {
@@ -111,7 +111,7 @@ async fn maintain_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
                 is_lost = true;
             }
         }
-        if peering.state == PeeringState::Active && heard.elapsed() > PEERING_SILENCE_MAX {
+        if peering.state == PeeringState::Active && last_contact.elapsed() > PEERING_SILENCE_MAX {
             set_state(&context, &peering.id, PeeringState::Failing).await;
         }
         sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
@@ -128,10 +128,10 @@ async fn replicate(
     context: &LeaderContext,
     peering: &Peering,
     connection: &PeerConnection,
-    heard: &mut Instant,
+    last_contact: &mut Instant,
 ) -> DisconnectReason {
     tokio::select! {
-        ended = pull(context, peering, connection, heard) => ended,
+        ended = pull(context, peering, connection, last_contact) => ended,
         ended = push(context, peering, connection) => ended,
     }
 }
@@ -141,7 +141,7 @@ async fn pull(
     context: &LeaderContext,
     peering: &Peering,
     connection: &PeerConnection,
-    heard: &mut Instant,
+    last_contact: &mut Instant,
 ) -> DisconnectReason {
     loop {
         let known = peering::imported_versions(&context.raft.reader().load(), peering);
@@ -153,7 +153,7 @@ async fn pull(
             return DisconnectReason::Lost(format!("failed to write the imported services: {error:?}"));
         }
         set_state(context, &peering.id, PeeringState::Active).await;
-        *heard = Instant::now();
+        *last_contact = Instant::now();
     }
 }
 
@@ -193,8 +193,8 @@ async fn push(context: &LeaderContext, peering: &Peering, connection: &PeerConne
     }
 }
 
-fn ended(answer: Result<PeerReply, String>) -> DisconnectReason {
-    match answer {
+fn ended(response: Result<PeerReply, String>) -> DisconnectReason {
+    match response {
         Ok(PeerReply::Terminated) => DisconnectReason::Terminated,
         Ok(PeerReply::Failed(cause)) | Err(cause) => DisconnectReason::Lost(cause),
         Ok(_) => DisconnectReason::Lost("unexpected response from the other cluster".to_owned()),
@@ -225,7 +225,7 @@ async fn set_state(context: &LeaderContext, id: &str, state: PeeringState) {
 /// Notifies the other cluster if this cluster dials it and it is reachable, and then removes the peering.
 async fn delete(context: &LeaderContext, peering: &Peering) {
     if peering.is_dialer() {
-        let farewell = async {
+        let notice = async {
             loop {
                 if let Ok(connection) = dial::connect(peering).await
                     && let Ok(PeerReply::Done | PeerReply::Terminated) = connection.send(PeerMessage::Terminate).await
@@ -235,7 +235,7 @@ async fn delete(context: &LeaderContext, peering: &Peering) {
                 sleep(limits::RETRY_FIRST).await;
             }
         };
-        if timeout(limits::FAREWELL_MAX, farewell).await.is_err() {
+        if timeout(limits::DELETION_NOTICE_TIMEOUT, notice).await.is_err() {
             let name = &peering.name;
             tracing::warn!(
                 target: "agent::peering", name,

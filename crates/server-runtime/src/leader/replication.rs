@@ -22,19 +22,19 @@ struct ReplicationState {
     mark: Progress,
     /// Last seen index, used to wait for a later one.
     seen: u64,
-    began: Instant,
+    started: Instant,
 }
 
 impl ReplicationState {
     fn new(mark: Progress) -> Self {
-        Self { progress: mark, mark, seen: 0, began: Instant::now() }
+        Self { progress: mark, mark, seen: 0, started: Instant::now() }
     }
 
     /// Returns whether to start from the beginning: the stored progress changed, for example after a restore, or a full
     /// comparison is due.
     fn is_over(&self, mark: Progress, of: &ReplicatedKind) -> bool {
         mark != self.mark
-            || !matches!(of, ReplicatedKind::Keys(_)) && self.began.elapsed() >= limits::COPY_COMPARE_INTERVAL
+            || !matches!(of, ReplicatedKind::Keys(_)) && self.started.elapsed() >= limits::COPY_COMPARE_INTERVAL
     }
 }
 
@@ -53,14 +53,14 @@ pub(super) async fn copy_all(context: &LeaderContext) {
 }
 
 async fn run_replication(context: &LeaderContext, copy: &(ReplicatedKind, String)) {
-    let mut place = ReplicationState::new(mark(context, copy));
+    let mut state = ReplicationState::new(mark(context, copy));
     let mut is_failing = false;
     loop {
         let mark = mark(context, copy);
-        if place.is_over(mark, &copy.0) {
-            place = ReplicationState::new(mark);
+        if state.is_over(mark, &copy.0) {
+            state = ReplicationState::new(mark);
         }
-        match advance(context, copy, &mut place).await {
+        match advance(context, copy, &mut state).await {
             Ok(()) => is_failing = false,
             Err(error) => {
                 context.local.replicator().failed(copy, &error.message);
@@ -90,14 +90,14 @@ fn mark(context: &LeaderContext, (of, source): &(ReplicatedKind, String)) -> Pro
 async fn advance(
     context: &LeaderContext,
     copy: &(ReplicatedKind, String),
-    place: &mut ReplicationState,
+    state: &mut ReplicationState,
 ) -> Result<(), RequestError> {
-    let (seen, told) = fetch(context, copy, place).await?;
+    let (seen, source_changes) = fetch(context, copy, state).await?;
     let steps = {
         let view = context.raft.reader().load();
-        replication::steps(&view, (&copy.0, &copy.1), &told, now().whole_milliseconds())
+        replication::steps(&view, (&copy.0, &copy.1), &source_changes, now().whole_milliseconds())
     };
-    let is_news = !steps.is_empty();
+    let is_changed = !steps.is_empty();
     for step in steps {
         let writes = step.into_iter().map(|command| write(context, command));
         let mut written = futures::stream::iter(writes).buffer_unordered(limits::COPY_WRITES_MAX);
@@ -105,16 +105,16 @@ async fn advance(
             done?;
         }
     }
-    (place.progress, place.mark) = (told.progress, mark(context, copy));
-    if told.is_all {
-        place.seen = seen;
-        context.local.replicator().succeeded(copy, told.progress.written);
-        if is_news {
+    (state.progress, state.mark) = (source_changes.progress, mark(context, copy));
+    if source_changes.is_all {
+        state.seen = seen;
+        context.local.replicator().succeeded(copy, source_changes.progress.written);
+        if is_changed {
             // Wait briefly, so that several changes are combined.
             sleep(limits::COPY_PAUSE).await;
         }
     } else {
-        place.seen = 0;
+        state.seen = 0;
     }
     Ok(())
 }
@@ -122,14 +122,14 @@ async fn advance(
 async fn fetch(
     context: &LeaderContext,
     (of, source): &(ReplicatedKind, String),
-    place: &ReplicationState,
+    state: &ReplicationState,
 ) -> Result<(u64, SourceChanges), RequestError> {
-    let asked = Changes { of: of.clone(), after: place.progress, bytes_max: limits::COPY_BYTES };
+    let asked = Changes { of: of.clone(), after: state.progress, bytes_max: limits::COPY_BYTES };
     let wait_ms = u64::try_from(limits::COPY_WAIT.as_millis()).unwrap_or(u64::MAX);
-    let options = ReadOptions { min_index: place.seen, wait_ms, form: Form::Rows, ..ReadOptions::default() };
+    let options = ReadOptions { min_index: state.seen, wait_ms, form: Form::Rows, ..ReadOptions::default() };
     let action = Action::Read(options, Query::Changes(asked));
     match context.local.call_datacenter(source, context.tokens.replication(), action).await? {
-        Response::Read(meta, Body::Rows(Answer::SourceChanges(told))) => Ok((meta.index, told)),
+        Response::Read(meta, Body::Rows(Answer::SourceChanges(source_changes))) => Ok((meta.index, source_changes)),
         _ => Err(RequestError::new(ErrorKind::Failed, "unexpected response to a replication request")),
     }
 }
@@ -137,8 +137,8 @@ async fn fetch(
 async fn write(context: &LeaderContext, command: Command) -> Result<(), RequestError> {
     match context.raft.propose(command.encode().into()).await {
         Ok(Outcome::Error(text)) => Err(RequestError::new(ErrorKind::Failed, text)),
-        Ok(Outcome::Txn(answer)) if !answer.errors.is_empty() => {
-            Err(RequestError::new(ErrorKind::Failed, answer.errors[0].what.clone()))
+        Ok(Outcome::Txn(response)) if !response.errors.is_empty() => {
+            Err(RequestError::new(ErrorKind::Failed, response.errors[0].what.clone()))
         }
         Ok(_) => Ok(()),
         Err(ProposeError::Failed(error)) => Err(error),

@@ -24,8 +24,8 @@ pub async fn review(method: &KubernetesMethod, bearer: &Token) -> Result<Identit
         "kind": "TokenReview",
         "spec": {"token": bearer.secret()},
     });
-    let answer = fetch::json(&url, &method.ca, credential(), Sent::Json(body.to_string())).await?;
-    let (namespace, name, uid) = account(&answer["status"])?;
+    let response = fetch::json(&url, &method.ca, credential(), Sent::Json(body.to_string())).await?;
+    let (namespace, name, uid) = account(&response["status"])?;
     let url = format!("{}/api/v1/namespaces/{namespace}/serviceaccounts/{name}", method.host);
     let object = fetch::json(&url, &method.ca, credential(), Sent::Nothing).await?;
     let annotated = object["metadata"]["annotations"][SERVICE_NAME].as_str().filter(|name| !name.is_empty());

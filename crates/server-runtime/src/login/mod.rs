@@ -6,7 +6,7 @@
 mod issuer;
 mod kubernetes;
 mod oidc;
-mod sealed;
+mod oidc_state;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -12,7 +12,7 @@ use server::acl::Identity;
 use server::acl::login::OidcMethod;
 
 use super::issuer::{Age, Issuers};
-use super::sealed::{self, PendingLogin};
+use super::oidc_state::{self, PendingLogin};
 
 /// Maximum duration of a login, in seconds.
 const TIME_TO_LOG_IN: i64 = 600;
@@ -58,10 +58,10 @@ pub async fn url(
         auth_method: asked.auth_method.to_owned(),
         redirect_uri: asked.redirect_uri.to_owned(),
         until: now + TIME_TO_LOG_IN,
-        client: sealed::fingerprint(secret, asked.client_nonce),
+        client: oidc_state::fingerprint(secret, asked.client_nonce),
         meta: asked.meta.clone(),
     };
-    let verifier = sealed::derived(secret, "verifier", &begun);
+    let verifier = oidc_state::derived(secret, "verifier", &begun);
     let scope = ["openid"].into_iter().chain(method.scopes.iter().map(String::as_str)).collect::<Vec<_>>().join(" ");
     let acr_values = method.acr_values.join(" ");
     let mut fields = vec![
@@ -69,8 +69,8 @@ pub async fn url(
         ("client_id", method.client_id.clone()),
         ("redirect_uri", begun.redirect_uri.clone()),
         ("scope", scope),
-        ("state", sealed::seal(secret, &begun)?),
-        ("nonce", sealed::derived(secret, "nonce", &begun)),
+        ("state", oidc_state::seal(secret, &begun)?),
+        ("nonce", oidc_state::derived(secret, "nonce", &begun)),
         ("code_challenge", URL_SAFE_NO_PAD.encode(sha256(verifier))),
         ("code_challenge_method", "S256".to_owned()),
     ];
@@ -91,14 +91,14 @@ pub async fn callback(
     secret: &Token,
     now: i64,
 ) -> Result<(Identity, BTreeMap<String, String>), String> {
-    let begun = sealed::open(secret, back.state)
+    let begun = oidc_state::open(secret, back.state)
         .filter(|begun| begun.auth_method == back.auth_method && begun.until >= now)
         .ok_or("expired or missing OAuth state: start the login again")?;
-    if sealed::fingerprint(secret, back.client_nonce) != begun.client {
+    if oidc_state::fingerprint(secret, back.client_nonce) != begun.client {
         return Err("the client nonce does not match the one from the start of the login".to_owned());
     }
     let provider = issuers.keys(&method.tokens.keys, Age::Cached).await?;
-    let verifier = sealed::derived(secret, "verifier", &begun);
+    let verifier = oidc_state::derived(secret, "verifier", &begun);
     let form = fetch::form(&[
         ("grant_type", "authorization_code"),
         ("code", back.code.secret()),
@@ -114,11 +114,11 @@ pub async fn callback(
         server::acl::login::KeySource::Discovery(_, ca) | server::acl::login::KeySource::Url(_, ca) => ca,
         server::acl::login::KeySource::Static(_) => "",
     };
-    let answer = fetch::json(&provider.token_endpoint, ca, credential, Sent::Form(form)).await;
-    let answer = answer.map_err(|error| format!("error exchanging oidc code: {error}"))?;
-    let token = answer["id_token"].as_str().ok_or("no id_token found in response")?;
+    let response = fetch::json(&provider.token_endpoint, ca, credential, Sent::Form(form)).await;
+    let response = response.map_err(|error| format!("error exchanging oidc code: {error}"))?;
+    let token = response["id_token"].as_str().ok_or("no id_token found in response")?;
     let claims = issuers.verified(&method.tokens, token, now).await?;
-    if claims["nonce"].as_str() != Some(&*sealed::derived(secret, "nonce", &begun)) {
+    if claims["nonce"].as_str() != Some(&*oidc_state::derived(secret, "nonce", &begun)) {
         return Err("invalid ID token nonce".to_owned());
     }
     let mapped = method.tokens.mappings.apply(&claims).map_err(|error| error.to_string())?;

@@ -40,17 +40,17 @@ impl Certificate {
             return Ok(Arc::clone(&current.config));
         }
         let name = server_name(datacenter, &ca.trust_domain());
-        let made = server_certificate(ca, &name, rand::random(), now).map_err(|error| error.to_string())?;
-        let config = Arc::new(tls_config(&made)?);
-        *current = Some(Current { root, renew_at: made.renew_at, config: Arc::clone(&config) });
+        let created = server_certificate(ca, &name, rand::random(), now).map_err(|error| error.to_string())?;
+        let config = Arc::new(tls_config(&created)?);
+        *current = Some(Current { root, renew_at: created.renew_at, config: Arc::clone(&config) });
         Ok(config)
     }
 }
 
-fn tls_config(made: &ServerCertificate) -> Result<ServerConfig, String> {
-    let chain = CertificateDer::pem_slice_iter(made.chain_pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+fn tls_config(created: &ServerCertificate) -> Result<ServerConfig, String> {
+    let chain = CertificateDer::pem_slice_iter(created.chain_pem.as_bytes()).collect::<Result<Vec<_>, _>>();
     let chain = chain.map_err(|error| format!("failed to read the certificate for peers: {error}"))?;
-    let key = PrivateKeyDer::from_pem_slice(made.key_pem.as_bytes())
+    let key = PrivateKeyDer::from_pem_slice(created.key_pem.as_bytes())
         .map_err(|error| format!("failed to read the private key for peers: {error}"))?;
     let unusable = |error: rustls::Error| format!("invalid certificate for peers: {error}");
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS13]);

@@ -87,10 +87,10 @@ impl PeerConnection {
     pub async fn send(&self, message: PeerMessage) -> Result<PeerReply, String> {
         let wait = if matches!(message, PeerMessage::Pull(_)) { PEERING_HEARTBEAT } else { Duration::ZERO };
         let payload = message::encode(&PeerCall { message, ..self.call.clone() });
-        let answer = timeout(wait + limits::ANSWER_TIMEOUT, self.connection.call(CALL, payload)).await;
-        let answer = answer
+        let response = timeout(wait + limits::RESPONSE_TIMEOUT, self.connection.call(CALL, payload)).await;
+        let response = response
             .map_err(|_| "timed out waiting for a response from the other cluster")?
             .map_err(|error| error.to_string())?;
-        message::decode(&answer).map_err(|error| format!("failed to decode the other cluster's response: {error}"))
+        message::decode(&response).map_err(|error| format!("failed to decode the other cluster's response: {error}"))
     }
 }

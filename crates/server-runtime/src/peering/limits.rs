@@ -9,7 +9,7 @@ pub const CONNECTIONS_MAX: usize = 1024;
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for a response, in addition to the time that the peer may wait for changes.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Delay before a new peering is dialed, because clients expect the state `ESTABLISHING` right after the request.
 pub const FIRST_DIAL_DELAY: Duration = Duration::from_millis(500);
@@ -27,7 +27,7 @@ pub const PUSH_PAUSE: Duration = Duration::from_millis(100);
 pub const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Maximum time for notifying the other cluster of a deleted peering.
-pub const FAREWELL_MAX: Duration = Duration::from_secs(10);
+pub const DELETION_NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval of the leader's checks for silent peers.
 pub const SILENCE_CHECK_INTERVAL: Duration = Duration::from_secs(2);

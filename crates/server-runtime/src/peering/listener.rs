@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use config::Config;
 use rpc::connection::tune;
-use rpc::frame::Lane;
+use rpc::frame::ConnectionKind;
 use rpc::limits::HOLD_RETRY;
 use rpc::listener::{Answer, Handler, serve_calls};
 use rpc::message;
@@ -45,7 +45,7 @@ struct Shared {
     handler: PeerHandler,
     proxies: mpsc::Sender<ProxyConnection>,
     certificate: Certificate,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     closed: CancellationToken,
 }
 
@@ -87,7 +87,7 @@ impl PeerListener {
             handler: PeerHandler(Arc::clone(local)),
             proxies,
             certificate: Certificate::default(),
-            places: Arc::new(Semaphore::new(limits::CONNECTIONS_MAX)),
+            permits: Arc::new(Semaphore::new(limits::CONNECTIONS_MAX)),
             closed: closed.clone(),
         });
         for socket in sockets {
@@ -106,7 +106,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
         };
         match accepted {
             Ok((stream, peer)) => {
-                let Ok(place) = Arc::clone(&shared.places).try_acquire_owned() else {
+                let Ok(permit) = Arc::clone(&shared.permits).try_acquire_owned() else {
                     tracing::warn!(
                         target: "agent::peering", %peer,
                         "rejected a peering connection: too many connections"
@@ -115,7 +115,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
                 };
                 let shared = Arc::clone(&shared);
                 tokio::spawn(async move {
-                    let _place = place;
+                    let _permit = permit;
                     if let Err(cause) = serve(stream, peer, &shared).await {
                         tracing::info!(target: "agent::peering", %peer, %cause, "rejected a peering connection");
                     }
@@ -146,7 +146,7 @@ async fn serve(stream: TcpStream, peer: SocketAddr, shared: &Shared) -> Result<(
         Some(HTTP2) => return shared.proxies.send(stream).await.map_err(|_| "the agent is stopping".to_owned()),
         _ => return Err("the client supports neither the peering protocol nor HTTP/2 (ALPN)".to_owned()),
     }
-    serve_calls(Wire::tls(stream), Lane::Requests, false, peer, &shared.handler, &shared.closed).await;
+    serve_calls(Wire::tls(stream), ConnectionKind::Requests, false, peer, &shared.handler, &shared.closed).await;
     Ok(())
 }
 
@@ -158,7 +158,7 @@ impl Handler for PeerHandler {
         false
     }
 
-    fn handle(&self, _: Lane, method: u8, payload: Bytes) -> Answer {
+    fn handle(&self, _: ConnectionKind, method: u8, payload: Bytes) -> Answer {
         let local = Arc::clone(&self.0);
         Box::pin(async move {
             let reply = match message::decode::<PeerCall>(&payload) {

@@ -14,24 +14,24 @@ use tempfile::TempDir;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-use crate::harness::{Options, PATIENCE, TestServer, get, get_with, on_disk, put, request};
+use crate::harness::{Options, TIMEOUT, TestServer, get, get_with, on_disk, put, request};
 
 struct TestCluster {
     servers: Vec<TestServer>,
-    folder: TempDir,
+    dir: TempDir,
     options: Options,
 }
 
 impl TestCluster {
     async fn start(options: Options) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let mut servers = Vec::new();
         for number in 0..3 {
             let id = Uuid::new_v4();
-            let options = Options { ..on(&options, &folder.path().join(number.to_string())) };
+            let options = Options { ..on(&options, &dir.path().join(number.to_string())) };
             servers.push(TestServer::start(id, &options).await);
         }
-        let cluster = Self { servers, folder, options };
+        let cluster = Self { servers, dir, options };
         cluster.gossip();
         let members: Vec<_> = cluster.servers.iter().map(TestServer::as_new).collect();
         // All servers bootstrap at the same time, as with `-bootstrap-expect`.
@@ -59,7 +59,7 @@ impl TestCluster {
     }
 
     async fn leader(&self) -> usize {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Some(at) = self.position(true) {
                 return at;
@@ -69,7 +69,7 @@ impl TestCluster {
                 let mut leadership = server.raft.leadership();
                 Box::pin(async move { leadership.changed().await })
             });
-            let _ = timeout(PATIENCE, futures::future::select_all(changes)).await;
+            let _ = timeout(TIMEOUT, futures::future::select_all(changes)).await;
         }
     }
 
@@ -82,13 +82,13 @@ impl TestCluster {
         (id, at)
     }
 
-    fn folder_of(&self, number: usize) -> std::path::PathBuf {
-        self.folder.path().join(number.to_string())
+    fn dir_of(&self, number: usize) -> std::path::PathBuf {
+        self.dir.path().join(number.to_string())
     }
 }
 
-fn on(options: &Options, folder: &Path) -> Options {
-    Options { data_dir: on_disk(folder).data_dir, ..options.clone() }
+fn on(options: &Options, dir: &Path) -> Options {
+    Options { data_dir: on_disk(dir).data_dir, ..options.clone() }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -148,7 +148,7 @@ async fn losing_the_leader_loses_no_acknowledged_write() {
     let acknowledged = writer.await.unwrap();
     assert!(acknowledged.len() > 10, "only {} writes", acknowledged.len());
     // The server returns at another address, without a membership change.
-    let data = cluster.folder_of(number);
+    let data = cluster.dir_of(number);
     cluster.servers.push(TestServer::start(id, &on(&cluster.options, &data)).await);
     cluster.gossip();
     let back = &cluster.servers[2];
@@ -157,7 +157,7 @@ async fn losing_the_leader_loses_no_acknowledged_write() {
         assert_eq!(found.as_ref(), Some(value), "{key}");
     }
     put(&back.backend, "back", "1").await.unwrap();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while get(&back.backend, "back", Consistency::Stale).await.unwrap().is_none() {
         assert!(Instant::now() < deadline, "the restarted server did not catch up");
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -173,7 +173,7 @@ async fn all_servers_come_back_at_other_addresses() {
         server.stop().await;
     }
     for (number, id) in ids.into_iter().enumerate() {
-        let data = cluster.folder_of(number);
+        let data = cluster.dir_of(number);
         cluster.servers.push(TestServer::start(id, &on(&cluster.options, &data)).await);
     }
     cluster.gossip();
@@ -215,11 +215,11 @@ async fn a_server_that_lags_gets_a_snapshot() {
     for number in 0..1000 {
         put(&cluster.servers[leader].backend, &format!("k/{number}"), &number.to_string()).await.unwrap();
     }
-    let data = cluster.folder_of(at);
+    let data = cluster.dir_of(at);
     cluster.servers.push(TestServer::start(id, &on(&cluster.options, &data)).await);
     cluster.gossip();
     let back = &cluster.servers[2];
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while get(&back.backend, "k/999", Consistency::Stale).await.unwrap().is_none() {
         assert!(Instant::now() < deadline, "the server did not catch up: {:?}", back.raft.stats());
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -236,7 +236,7 @@ async fn servers_join_and_leave() {
     let mut cluster = TestCluster::start(Options::default()).await;
     let leader = cluster.leader().await;
     put(&cluster.servers[leader].backend, "a", "1").await.unwrap();
-    let data = cluster.folder_of(3);
+    let data = cluster.dir_of(3);
     cluster.servers.push(TestServer::start(Uuid::new_v4(), &on(&cluster.options, &data)).await);
     cluster.gossip();
     let fourth = cluster.servers[3].as_new();
@@ -274,18 +274,18 @@ async fn leader_decisions_are_not_forwarded() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expected_servers_bootstrap_one_cluster_and_later_ones_join_it() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut servers = Vec::new();
     for number in 0..4 {
-        let data = on_disk(&folder.path().join(number.to_string()));
+        let data = on_disk(&dir.path().join(number.to_string()));
         servers.push(TestServer::start(Uuid::new_v4(), &data).await);
     }
     let rules = Rules { stable_after: Duration::from_millis(300), ..Rules::default() };
-    let duties: Vec<_> = servers
+    let managers: Vec<_> = servers
         .iter()
         .map(|server| {
-            let duties = MembershipManager::new(server.local.clone(), 3, rules.clone());
-            tokio::spawn(async move { duties.run().await })
+            let managers = MembershipManager::new(server.local.clone(), 3, rules.clone());
+            tokio::spawn(async move { managers.run().await })
         })
         .collect();
     let gossip = |count: usize| {
@@ -301,7 +301,7 @@ async fn expected_servers_bootstrap_one_cluster_and_later_ones_join_it() {
     put(&servers[2].backend, "a", "1").await.unwrap();
     assert_eq!(servers[0].raft.configuration().servers.len(), 3);
     gossip(4);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while servers[3].raft.configuration().servers.iter().filter(|server| server.voter).count() < 4 {
         assert!(Instant::now() < deadline, "the fourth does not become a voter");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -312,7 +312,7 @@ async fn expected_servers_bootstrap_one_cluster_and_later_ones_join_it() {
     let other = (at + 1) % 4;
     put(&servers[other].backend, "b", "1").await.unwrap();
     assert_eq!(servers[other].raft.configuration().servers.len(), 3);
-    for task in duties {
+    for task in managers {
         task.abort();
     }
 }

@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 /// Maximum duration of any operation in these tests.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Server in a test.
 pub struct TestServer {
@@ -48,7 +48,7 @@ impl TestServer {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
         let pool = ConnectionPool::new();
-        let file = options.data_dir.as_ref().map(|folder| folder.join("servers.json"));
+        let file = options.data_dir.as_ref().map(|dir| dir.join("servers.json"));
         let directory = Directory::new(pool.clone(), file);
         let name = format!("server-{id}").into();
         let mut settings = RaftSettings::new(id, name, address, options.data_dir.clone());
@@ -83,7 +83,7 @@ impl TestServer {
     pub async fn until_leader_known(&self) {
         let mut leadership = self.raft.leadership();
         let known = leadership.wait_for(|state| state.leader.is_some());
-        timeout(PATIENCE, known).await.expect("no leader in time").unwrap();
+        timeout(TIMEOUT, known).await.expect("no leader in time").unwrap();
     }
 
     pub async fn stop(self) {
@@ -92,8 +92,8 @@ impl TestServer {
 }
 
 /// Returns the options for a server with its data in a folder.
-pub fn on_disk(folder: &Path) -> Options {
-    Options { data_dir: Some(folder.to_owned()), ..Options::default() }
+pub fn on_disk(dir: &Path) -> Options {
+    Options { data_dir: Some(dir.to_owned()), ..Options::default() }
 }
 
 pub async fn put(backend: &Backend, key: &str, value: &str) -> Result<(), RequestError> {

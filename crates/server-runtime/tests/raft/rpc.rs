@@ -6,7 +6,9 @@ use std::time::Duration;
 use backend::Backend;
 use model::MemberStatus;
 use rpc::directory::Directory;
-use rpc::frame::{GREETING_BYTES, HandshakeRequest, HandshakeResponse, Lane, WELCOME_BYTES};
+use rpc::frame::{
+    ConnectionKind, HANDSHAKE_REQUEST_BYTES, HANDSHAKE_RESPONSE_BYTES, HandshakeRequest, HandshakeResponse,
+};
 use rpc::pool::ConnectionPool;
 use rpc::router::Router;
 use server::request::{Consistency, ReadOptions};
@@ -15,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use crate::harness::{Options, PATIENCE, TestServer, get, get_with, put};
+use crate::harness::{Options, TIMEOUT, TestServer, get, get_with, put};
 
 async fn one_server() -> TestServer {
     let server = TestServer::start(Uuid::new_v4(), &Options::default()).await;
@@ -60,7 +62,7 @@ async fn a_client_follows_a_server_to_its_new_address() {
     directory.update_from_gossip(vec![server.as_known()]);
     put(&backend, "a", "1").await.unwrap();
     let mut moved = server.as_known();
-    // Another server now has this address. The greeting names the expected server, so the new one must reject it.
+    // Another server now has this address. The handshake names the expected server, so the new one must reject it.
     let other = one_server().await;
     moved.address = other.address;
     directory.update_from_gossip(vec![moved.clone()]);
@@ -94,14 +96,14 @@ async fn thousands_of_waiting_queries_share_a_connection() {
     }
     put(&backend, "a", "2").await.unwrap();
     for task in waiting.into_iter().skip(1).step_by(2) {
-        let (_, value) = timeout(PATIENCE, task).await.unwrap().unwrap().unwrap();
+        let (_, value) = timeout(TIMEOUT, task).await.unwrap().unwrap().unwrap();
         assert_eq!(value.as_deref(), Some("2"));
     }
 }
 
 async fn closes(stream: &mut TcpStream) {
     let mut rest = Vec::new();
-    let ended = timeout(PATIENCE, stream.read_to_end(&mut rest)).await;
+    let ended = timeout(TIMEOUT, stream.read_to_end(&mut rest)).await;
     assert!(ended.is_ok(), "the server keeps the connection open");
 }
 
@@ -120,10 +122,10 @@ async fn unknown_protocols_are_closed_immediately() {
 async fn an_incomplete_greeting_times_out() {
     let server = one_server().await;
     let mut streams = Vec::new();
-    for length in 0..GREETING_BYTES {
+    for length in 0..HANDSHAKE_REQUEST_BYTES {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
-        let greeting = HandshakeRequest { lane: Lane::Requests, server: None }.encode();
-        stream.write_all(&greeting[..length]).await.unwrap();
+        let handshake = HandshakeRequest { connection_kind: ConnectionKind::Requests, server: None }.encode();
+        stream.write_all(&handshake[..length]).await.unwrap();
         streams.push(stream);
     }
     for stream in &mut streams {
@@ -134,11 +136,13 @@ async fn an_incomplete_greeting_times_out() {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_frames_close_the_connection_and_invalid_calls_get_an_error() {
     let server = one_server().await;
-    for lane in [Lane::Requests, Lane::Entries, Lane::Heartbeats, Lane::Snapshots] {
-        let greeting = HandshakeRequest { lane, server: Some(server.id) }.encode();
+    for connection_kind in
+        [ConnectionKind::Requests, ConnectionKind::Entries, ConnectionKind::Heartbeats, ConnectionKind::Snapshots]
+    {
+        let handshake = HandshakeRequest { connection_kind, server: Some(server.id) }.encode();
         let mut stream = TcpStream::connect(server.address).await.unwrap();
-        stream.write_all(&greeting).await.unwrap();
-        let mut insert_remote_token = [0; WELCOME_BYTES];
+        stream.write_all(&handshake).await.unwrap();
+        let mut insert_remote_token = [0; HANDSHAKE_RESPONSE_BYTES];
         stream.read_exact(&mut insert_remote_token).await.unwrap();
         assert_eq!(HandshakeResponse::decode(insert_remote_token), Ok(HandshakeResponse::Yes));
         for method in 0..=40u8 {
@@ -149,10 +153,10 @@ async fn invalid_frames_close_the_connection_and_invalid_calls_get_an_error() {
             frame.extend_from_slice(&u64::from(method).to_le_bytes());
             frame.extend_from_slice(&payload);
             stream.write_all(&frame).await.unwrap();
-            let length = timeout(PATIENCE, stream.read_u32_le()).await.unwrap().unwrap();
-            let mut answer = vec![0; length as usize];
-            stream.read_exact(&mut answer).await.unwrap();
-            assert_eq!(answer[..2], [1, method], "a reply of the same method");
+            let length = timeout(TIMEOUT, stream.read_u32_le()).await.unwrap().unwrap();
+            let mut response = vec![0; length as usize];
+            stream.read_exact(&mut response).await.unwrap();
+            assert_eq!(response[..2], [1, method], "a reply of the same method");
         }
         stream.write_all(&u32::MAX.to_le_bytes()).await.unwrap();
         closes(&mut stream).await;
@@ -167,8 +171,11 @@ async fn one_address_cannot_take_all_connections() {
     let mut refused = 0;
     for _ in 0..rpc::limits::CONNECTIONS_PER_ADDRESS_MAX + 10 {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
-        stream.write_all(&HandshakeRequest { lane: Lane::Requests, server: None }.encode()).await.unwrap();
-        let mut insert_remote_token = [0; WELCOME_BYTES];
+        stream
+            .write_all(&HandshakeRequest { connection_kind: ConnectionKind::Requests, server: None }.encode())
+            .await
+            .unwrap();
+        let mut insert_remote_token = [0; HANDSHAKE_RESPONSE_BYTES];
         stream.read_exact(&mut insert_remote_token).await.unwrap();
         match HandshakeResponse::decode(insert_remote_token) {
             Ok(HandshakeResponse::Yes) => streams.push(stream),

@@ -49,16 +49,16 @@ async fn a_blocking_query_wakes_with_the_write() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_server_recovers_its_state() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let id = Uuid::new_v4();
-    let server = TestServer::start(id, &on_disk(folder.path())).await;
+    let server = TestServer::start(id, &on_disk(dir.path())).await;
     server.raft.bootstrap(&[server.as_new()]).await.unwrap();
     for number in 0..100 {
         put(&server.backend, &format!("k/{number}"), &number.to_string()).await.unwrap();
     }
     server.stop().await;
     for round in 0..3 {
-        let server = TestServer::start(id, &on_disk(folder.path())).await;
+        let server = TestServer::start(id, &on_disk(dir.path())).await;
         assert!(server.raft.is_initialized().await.unwrap());
         for number in 0..100 {
             let value = get(&server.backend, &format!("k/{number}"), Consistency::Consistent).await.unwrap();
@@ -71,10 +71,10 @@ async fn a_restarted_server_recovers_its_state() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_replaces_the_log_and_survives_a_restart() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let id = Uuid::new_v4();
     let options =
-        super::harness::Options { snapshot_threshold: Some(50), trailing_logs: Some(5), ..on_disk(folder.path()) };
+        super::harness::Options { snapshot_threshold: Some(50), trailing_logs: Some(5), ..on_disk(dir.path()) };
     let server = TestServer::start(id, &options).await;
     server.raft.bootstrap(&[server.as_new()]).await.unwrap();
     for number in 0..300 {
@@ -82,7 +82,7 @@ async fn a_snapshot_replaces_the_log_and_survives_a_restart() {
     }
     assert_ne!(server.raft.stats()["last_snapshot_index"], "0");
     server.stop().await;
-    assert!(folder.path().join("raft/snapshots/current.snap").exists());
+    assert!(dir.path().join("raft/snapshots/current.snap").exists());
     let server = TestServer::start(id, &options).await;
     for number in 0..300 {
         let value = get(&server.backend, &format!("k/{number}"), Consistency::Default).await.unwrap();

@@ -2,7 +2,7 @@
 
 use acl::{Level, Resource};
 use model::{
-    Deregistration, HealthCheck, KvChange, KvCopy, KvVerb, Node, Registration, SessionId, TxnAnswer, TxnOp, TxnRead,
+    Deregistration, HealthCheck, KvChange, KvCopy, KvVerb, Node, Registration, SessionId, TxnOp, TxnRead, TxnResponse,
 };
 use state::View;
 
@@ -119,9 +119,9 @@ pub(super) fn kv_copy(caller: &Caller, copy: &KvCopy) -> Result<(), RequestError
 /// Returns an error for each operation of a transaction that the caller cannot execute. Results that the caller cannot
 /// read are removed later instead.
 #[must_use]
-pub fn txn(view: &View, caller: &Caller, operations: &[TxnOp]) -> TxnAnswer {
+pub fn txn(view: &View, caller: &Caller, operations: &[TxnOp]) -> TxnResponse {
     let each = operations.iter().map(|operation| match operation {
-        TxnOp::Look(look) => txn_look(caller, look),
+        TxnOp::Read(read) => txn_read(caller, read),
         TxnOp::Kv(change) => kv(caller, change),
         TxnOp::Node { node, .. } => caller.require(Resource::Node, &*node.node, Level::Write),
         TxnOp::Service { node, service, .. } => {
@@ -136,20 +136,20 @@ pub fn txn(view: &View, caller: &Caller, operations: &[TxnOp]) -> TxnAnswer {
 
 /// Like [`txn`], for a read-only transaction.
 #[must_use]
-pub fn txn_looks(caller: &Caller, operations: &[TxnRead]) -> TxnAnswer {
-    refusals(operations.iter().map(|look| txn_look(caller, look)))
+pub fn txn_reads(caller: &Caller, operations: &[TxnRead]) -> TxnResponse {
+    refusals(operations.iter().map(|read| txn_read(caller, read)))
 }
 
-fn refusals(each: impl Iterator<Item = Result<(), RequestError>>) -> TxnAnswer {
-    let mut refused = TxnAnswer::default();
+fn refusals(each: impl Iterator<Item = Result<(), RequestError>>) -> TxnResponse {
+    let mut refused = TxnResponse::default();
     for (op_index, result) in each.enumerate() {
         refused.note(op_index, result.map(|()| Vec::new()).map_err(|error| error.message));
     }
     refused
 }
 
-fn txn_look(caller: &Caller, look: &TxnRead) -> Result<(), RequestError> {
-    match look {
+fn txn_read(caller: &Caller, read: &TxnRead) -> Result<(), RequestError> {
+    match read {
         TxnRead::KvIndex { key, .. } | TxnRead::KvSession { key, .. } | TxnRead::KvAbsent { key } => {
             caller.require(Resource::Key, key, Level::Read)
         }

@@ -10,7 +10,7 @@ use model::{AclToken, Json, Key};
 use serde_json::json;
 use state::{AclCommand, Command, View};
 
-use super::guard::{Policies, Settings};
+use super::guard::{AclSettings, Policies};
 use crate::limits::{DRY_RUN_KEYS_MAX, DRY_RUN_ROWS_MAX};
 use crate::request::RequestError;
 
@@ -24,7 +24,7 @@ struct Group {
 }
 
 /// Returns the affected tokens, grouped by effect, with the changes of their permissions.
-pub fn effect(view: &View, settings: &Settings, command: &AclCommand) -> Result<Json, RequestError> {
+pub fn effect(view: &View, settings: &AclSettings, command: &AclCommand) -> Result<Json, RequestError> {
     let changed = view.after(&Command::Acl(command.clone()).encode());
     let mut groups: BTreeMap<(String, String), Group> = BTreeMap::new();
     let accessors: BTreeSet<&String> =
@@ -38,19 +38,19 @@ pub fn effect(view: &View, settings: &Settings, command: &AclCommand) -> Result<
         }
         let group = match groups.entry((before.key.clone(), after.key.clone())) {
             std::collections::btree_map::Entry::Occupied(group) => group.into_mut(),
-            std::collections::btree_map::Entry::Vacant(place) => {
-                place.insert(Group { tokens: Vec::new(), before: before.rules()?, after: after.rules()? })
+            std::collections::btree_map::Entry::Vacant(entry) => {
+                entry.insert(Group { tokens: Vec::new(), before: before.rules()?, after: after.rules()? })
             }
         };
         let description = new.or(old).map(|token| token.description.clone());
         group.tokens.push(json!({"AccessorID": accessor, "Description": description}));
     }
     let names = if groups.is_empty() { Names::new() } else { names(view) };
-    let shown = groups.into_values().map(|group| {
+    let rendered = groups.into_values().map(|group| {
         let (rows, more) = group.changes(&names, settings);
         json!({"Tokens": group.tokens, "Changes": rows, "More": more})
     });
-    Ok(shown.collect())
+    Ok(rendered.collect())
 }
 
 /// Returns the names of all existing objects by type of resource.
@@ -70,7 +70,7 @@ fn names(view: &View) -> Names {
 
 impl Group {
     /// Returns the changes, and the number of further ones.
-    fn changes(&self, names: &Names, settings: &Settings) -> (Vec<Json>, usize) {
+    fn changes(&self, names: &Names, settings: &AclSettings) -> (Vec<Json>, usize) {
         let before = Authorizer::new(&self.before, settings.default);
         let after = Authorizer::new(&self.after, settings.default);
         let mut names = names.clone();
@@ -107,5 +107,5 @@ fn access(authorizer: &Authorizer, resource: Resource, name: &str) -> &'static s
         // Only keys have the `list` level.
         (*level != Level::List || resource == Resource::Key) && authorizer.allows(resource, name, *level)
     });
-    found.map_or("deny", |(_, shown)| shown)
+    found.map_or("deny", |(_, rendered)| rendered)
 }

@@ -24,7 +24,7 @@ const TABLES: &[Table] = &[Table::AclTokens, Table::AclPolicies, Table::AclRoles
 
 /// Settings of the ACL system.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct AclSettings {
     /// True if ACLs are enabled. If not, everything is allowed without a lookup.
     pub enabled: bool,
     /// Policy for requests that no rule matches.
@@ -37,7 +37,7 @@ pub struct Settings {
     pub is_primary: bool,
 }
 
-impl Settings {
+impl AclSettings {
     /// Returns settings with ACLs disabled.
     #[must_use]
     pub fn off() -> Self {
@@ -213,7 +213,7 @@ impl Cache {
 
 /// Token resolver of a server.
 pub struct Guard {
-    settings: Settings,
+    settings: AclSettings,
     cache: RwLock<Cache>,
     last_number: AtomicU64,
     remote_tokens: RemoteTokenCache,
@@ -222,7 +222,7 @@ pub struct Guard {
 impl Guard {
     /// Creates a resolver with an empty cache.
     #[must_use]
-    pub fn new(settings: Settings) -> Self {
+    pub fn new(settings: AclSettings) -> Self {
         Self {
             settings,
             cache: RwLock::default(),
@@ -233,7 +233,7 @@ impl Guard {
 
     /// Returns the settings.
     #[must_use]
-    pub fn settings(&self) -> &Settings {
+    pub fn settings(&self) -> &AclSettings {
         &self.settings
     }
 
@@ -245,11 +245,11 @@ impl Guard {
         if !self.settings.enabled {
             return Ok(Caller::everything());
         }
-        let kept = {
+        let cached = {
             let cache = self.cache.read().unwrap_or_else(PoisonError::into_inner);
             if cache.is_fresh() { cache.by_secret.get(secret).cloned() } else { None }
         };
-        let known = match kept {
+        let known = match cached {
             Some(known) => known,
             None if view.server_secret().is_some_and(|server| server == secret) => return Ok(Caller::everything()),
             None => self.find(view, secret)?,
@@ -289,8 +289,8 @@ impl Guard {
         let watches = view.watches(Source::Tables(TABLES));
         let anonymous = Token::new(ANONYMOUS_SECRET);
         let is_anonymous = secret.secret().is_empty() || *secret == anonymous;
-        let shown = if is_anonymous { &anonymous } else { secret };
-        let token = view.acl_token_by_secret(shown).cloned().or_else(|| self.remote_tokens.token(shown));
+        let rendered = if is_anonymous { &anonymous } else { secret };
+        let token = view.acl_token_by_secret(rendered).cloned().or_else(|| self.remote_tokens.token(rendered));
         if token.is_none() && !is_anonymous {
             let is_bootstrapped = !self.settings.is_primary || view.acl_bootstrap_index() != 0;
             return Err(if is_bootstrapped { not_found() } else { not_bootstrapped() });

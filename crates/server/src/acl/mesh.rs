@@ -71,18 +71,18 @@ fn known_intention(view: &View, caller: &Caller, id: &str) -> Result<(), Request
 }
 
 /// Returns whether the caller can read a config entry.
-pub(crate) fn sees_entry(caller: &Caller, kind: EntryKind, name: &str) -> bool {
+pub(crate) fn can_read_entry(caller: &Caller, kind: EntryKind, name: &str) -> bool {
     entry(caller, kind, name, Read).is_ok()
 }
 
 /// Returns whether the caller can read an intention, which requires access to its source or its destination.
-pub(crate) fn sees_intention(caller: &Caller, intention: &Intention) -> bool {
+pub(crate) fn can_read_intention(caller: &Caller, intention: &Intention) -> bool {
     let ends = [IntentionSide::Source, IntentionSide::Destination];
     ends.iter().any(|side| caller.allows(IntentionRight, intention.end(*side).1, Read))
 }
 
 /// Returns whether the caller can read a service.
-pub(crate) fn sees_service(caller: &Caller, name: &str) -> bool {
+pub(crate) fn can_read_service(caller: &Caller, name: &str) -> bool {
     caller.allows(Service, name, Read)
 }
 

@@ -17,11 +17,11 @@ pub mod table;
 mod templates;
 pub mod write;
 
-pub use guard::{Caller, Guard, Settings};
+pub use guard::{AclSettings, Caller, Guard};
 pub use login::{Identity, Method};
 pub use write::{Context, Prepared, Subject};
 
-pub use crate::request::acl::{AclAnswer, AclQuery, AclWrite, Login};
+pub use crate::request::acl::{AclQuery, AclResponse, AclWrite, Login};
 
 /// Replacement for secrets that the caller cannot read.
 const HIDDEN: &str = "<hidden>";
@@ -62,10 +62,10 @@ pub fn disabled() -> RequestError {
 ///
 /// # Errors
 /// Returns `ACL support disabled`.
-pub fn check_enabled(settings: &Settings, action: &Action) -> Result<(), RequestError> {
+pub fn check_enabled(settings: &AclSettings, action: &Action) -> Result<(), RequestError> {
     match action {
         // Agents request permissions even if ACLs are disabled.
-        Action::Read(_, Query::Acl(AclQuery::Rights)) => Ok(()),
+        Action::Read(_, Query::Acl(AclQuery::CallerPermissions)) => Ok(()),
         Action::Read(_, Query::Acl(_)) | Action::Write(Write::Acl(_)) if !settings.enabled => Err(disabled()),
         Action::Read(_, Query::Changes(asked)) if asked.of.is_of_acls() && !settings.enabled => Err(disabled()),
         Action::Read(..) | Action::Write(_) | Action::Cluster(_) => Ok(()),

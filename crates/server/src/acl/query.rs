@@ -16,7 +16,7 @@ use super::guard::Caller;
 use super::write::check_id;
 use super::{HIDDEN, denied, failed, links, not_found, templates};
 use crate::request::RequestError;
-pub use crate::request::acl::{AclAnswer, AclQuery, Rights};
+pub use crate::request::acl::{AclQuery, AclResponse, CallerPermissions};
 
 /// Returns the data that the result depends on.
 pub(crate) fn source(query: &AclQuery) -> Source<'static> {
@@ -26,8 +26,8 @@ pub(crate) fn source(query: &AclQuery) -> Source<'static> {
         | AclQuery::TokenExpanded { .. }
         | AclQuery::TokenSelf
         | AclQuery::Tokens { .. }
-        | AclQuery::Rights
-        | AclQuery::Visitor
+        | AclQuery::CallerPermissions
+        | AclQuery::StoredToken
         | AclQuery::Explain { .. }
         | AclQuery::Translated { .. }
         | AclQuery::LegacyInfo { .. }
@@ -45,11 +45,11 @@ pub(crate) fn source(query: &AclQuery) -> Source<'static> {
 }
 
 /// Executes a query. The caller must already be authorized.
-pub(crate) fn evaluate(view: &View, caller: &Caller, query: &AclQuery) -> Result<AclAnswer, RequestError> {
-    let shown = match query {
-        AclQuery::Rights => return Ok(AclAnswer::Rights(rights(caller))),
-        AclQuery::Visitor => {
-            return Ok(AclAnswer::Visitor(caller.token().filter(|token| !token.local).cloned()));
+pub(crate) fn evaluate(view: &View, caller: &Caller, query: &AclQuery) -> Result<AclResponse, RequestError> {
+    let rendered = match query {
+        AclQuery::CallerPermissions => return Ok(AclResponse::CallerPermissions(permissions(caller))),
+        AclQuery::StoredToken => {
+            return Ok(AclResponse::StoredToken(caller.token().filter(|token| !token.local).cloned()));
         }
         AclQuery::TokenSelf => {
             let token = caller.token().ok_or_else(not_found)?;
@@ -115,7 +115,7 @@ pub(crate) fn evaluate(view: &View, caller: &Caller, query: &AclQuery) -> Result
             Some(Json::Array(view.acl_tokens().filter(|token| is_legacy(token)).map(|token| legacy(token)).collect()))
         }
     };
-    Ok(AclAnswer::Shown(shown))
+    Ok(AclResponse::Document(rendered))
 }
 
 /// Returns the roles that link a policy, or all if `policy` is empty.
@@ -124,8 +124,8 @@ fn roles(view: &View, policy: &str) -> Vec<AclRole> {
     view.acl_roles().filter(is_wanted).map(|role| links::named_role(view, role)).collect()
 }
 
-fn rights(caller: &Caller) -> Rights {
-    Rights {
+fn permissions(caller: &Caller) -> CallerPermissions {
+    CallerPermissions {
         everything: caller.scope() == 0,
         rules: caller.rules().to_vec(),
         expires: caller.token().and_then(|token| token.expiration_time),
@@ -134,13 +134,13 @@ fn rights(caller: &Caller) -> Rights {
 }
 
 fn show<T: Serialize>(value: &T) -> Result<Json, RequestError> {
-    let shown = serde_json::to_value(value);
-    let mut shown = shown.map_err(|error| failed(format!("failed to encode the response: {error}")))?;
-    match &mut shown {
+    let rendered = serde_json::to_value(value);
+    let mut rendered = rendered.map_err(|error| failed(format!("failed to encode the response: {error}")))?;
+    match &mut rendered {
         Json::Array(rows) => rows.iter_mut().for_each(templates::show_variables),
         one => templates::show_variables(one),
     }
-    Ok(shown)
+    Ok(rendered)
 }
 
 /// Returns all tokens, or those that match the given filter.
@@ -195,10 +195,10 @@ fn expanded_token(view: &View, token: &AclToken) -> Result<Json, RequestError> {
     let links = token.policies.iter().chain(roles.iter().flat_map(|role| &role.policies));
     let ids: BTreeSet<&str> = links.map(|link| link.id.as_str()).collect();
     let policies: Vec<_> = ids.into_iter().filter_map(|id| view.acl_policy(id)).collect();
-    let mut shown = show(token)?;
-    shown["ExpandedPolicies"] = show(&policies)?;
-    shown["ExpandedRoles"] = show(&roles)?;
-    Ok(shown)
+    let mut rendered = show(token)?;
+    rendered["ExpandedPolicies"] = show(&policies)?;
+    rendered["ExpandedRoles"] = show(&roles)?;
+    Ok(rendered)
 }
 
 /// Returns a policy without its rules.
@@ -232,11 +232,11 @@ fn visible_method(caller: &Caller, method: &AclAuthMethod) -> AclAuthMethod {
 
 /// Returns an auth method without its settings, which may contain secrets.
 fn listed_method(method: &AclAuthMethod) -> Result<Json, RequestError> {
-    let mut shown = show(method)?;
-    if let Some(fields) = shown.as_object_mut() {
+    let mut rendered = show(method)?;
+    if let Some(fields) = rendered.as_object_mut() {
         fields.shift_remove("Config");
     }
-    Ok(shown)
+    Ok(rendered)
 }
 
 fn is_management(token: &AclToken) -> bool {
@@ -284,13 +284,13 @@ fn explain(caller: &Caller, resource: &str, name: &str, level: &str) -> Result<J
     }))
 }
 
-impl AclAnswer {
+impl AclResponse {
     /// Returns whether there is a result, and its JSON.
     pub(crate) fn encode(&self) -> (bool, serde_json::Result<Vec<u8>>) {
         match self {
-            Self::Shown(shown) => (shown.is_some(), to_json(shown)),
-            Self::Rights(rights) => (true, to_json(rights)),
-            Self::Visitor(token) => (token.is_some(), to_json(token)),
+            Self::Document(rendered) => (rendered.is_some(), to_json(rendered)),
+            Self::CallerPermissions(permissions) => (true, to_json(permissions)),
+            Self::StoredToken(token) => (token.is_some(), to_json(token)),
         }
     }
 }

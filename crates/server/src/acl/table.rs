@@ -75,8 +75,8 @@ fn check_acl_query(caller: &Caller, query: &AclQuery) -> Result<(), RequestError
     match query {
         // Information about the caller's own token is available to anyone who has its secret.
         AclQuery::TokenSelf
-        | AclQuery::Visitor
-        | AclQuery::Rights
+        | AclQuery::StoredToken
+        | AclQuery::CallerPermissions
         | AclQuery::Explain { .. }
         | AclQuery::LegacyInfo { .. } => Ok(()),
         AclQuery::LegacyList => caller.require(Acl, "", Change),

@@ -27,7 +27,7 @@ pub(super) fn rules(policy: &TemplatedPolicy) -> Option<String> {
 pub(super) fn check(policies: &mut Vec<TemplatedPolicy>, is_local: bool) -> Result<(), RequestError> {
     for policy in policies.iter_mut() {
         let (name, variable) = (&policy.template_name, policy.variable());
-        let wrong = |why: &str| failed(format!("validation error for templated policy {name:?}: {why}"));
+        let wrong = |reason: &str| failed(format!("validation error for templated policy {name:?}: {reason}"));
         let template = Template::find(name);
         let template = template.ok_or_else(|| failed(format!("no such ACL templated policy with Name {name:?}")))?;
         if template.needs_name() && variable.is_empty() {
@@ -49,7 +49,7 @@ pub(super) fn check(policies: &mut Vec<TemplatedPolicy>, is_local: bool) -> Resu
 }
 
 /// Returns a template in the format of the API.
-fn shown(template: Template) -> Json {
+fn to_api(template: Template) -> Json {
     json!({
         "TemplateName": template.name(),
         "Schema": template.schema(),
@@ -59,8 +59,8 @@ fn shown(template: Template) -> Json {
 }
 
 /// Converts the names of template variables in tokens, roles and binding rules to lower case, as in Consul's responses.
-pub(super) fn show_variables(shown: &mut Json) {
-    let Some(fields) = shown.as_object_mut() else { return };
+pub(super) fn show_variables(rendered: &mut Json) {
+    let Some(fields) = rendered.as_object_mut() else { return };
     let lower = |variables: &mut Json| {
         if let Some(fields) = variables.as_object_mut() {
             *fields = std::mem::take(fields).into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
@@ -79,13 +79,13 @@ pub(super) fn show_variables(shown: &mut Json) {
 /// Returns all templates by name.
 pub(super) fn list() -> Json {
     let all: BTreeMap<&str, Json> =
-        Template::ALL.into_iter().map(|template| (template.name(), shown(template))).collect();
+        Template::ALL.into_iter().map(|template| (template.name(), to_api(template))).collect();
     json!(all)
 }
 
 /// Returns the template with this name; `None` if it does not exist.
 pub(super) fn read(name: &str) -> Option<Json> {
-    Template::find(name).map(shown)
+    Template::find(name).map(to_api)
 }
 
 /// Returns the policy that a templated policy generates.

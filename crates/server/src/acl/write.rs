@@ -15,7 +15,7 @@ use super::guard::Caller;
 use super::query::{self, own_token};
 use super::{denied, failed, links, login, not_found, nothing_to_delete, templates};
 use crate::limits::{TOKEN_TTL_MAX, TOKEN_TTL_MIN};
-use crate::request::acl::{AclAnswer, AclQuery, AclWrite};
+use crate::request::acl::{AclQuery, AclResponse, AclWrite};
 use crate::request::{ErrorKind, RequestError};
 
 /// Prefix of the IDs of built-in objects.
@@ -128,14 +128,14 @@ pub fn finish(view: &View, subject: &Subject) -> Result<Json, RequestError> {
     let query = match subject {
         Subject::Token(accessor) => AclQuery::Token { accessor: accessor.clone() },
         Subject::Bootstrapped(accessor) => {
-            let AclAnswer::Shown(Some(token)) =
+            let AclResponse::Document(Some(token)) =
                 query::evaluate(view, &everything, &AclQuery::Token { accessor: accessor.clone() })?
             else {
                 return Err(not_found());
             };
-            let mut shown = serde_json::Map::from_iter([("ID".to_owned(), token["SecretID"].clone())]);
-            shown.extend(token.as_object().cloned().unwrap_or_default());
-            return Ok(Json::Object(shown));
+            let mut rendered = serde_json::Map::from_iter([("ID".to_owned(), token["SecretID"].clone())]);
+            rendered.extend(token.as_object().cloned().unwrap_or_default());
+            return Ok(Json::Object(rendered));
         }
         Subject::Policy(id) => AclQuery::Policy { id: id.clone() },
         Subject::Role(id) => AclQuery::Role { id: id.clone() },
@@ -145,8 +145,10 @@ pub fn finish(view: &View, subject: &Subject) -> Result<Json, RequestError> {
         Subject::DeletedNames => return Ok(Json::Bool(true)),
     };
     match query::evaluate(view, &everything, &query)? {
-        AclAnswer::Shown(Some(shown)) => Ok(shown),
-        AclAnswer::Shown(None) | AclAnswer::Rights(_) | AclAnswer::Visitor(_) => Err(not_found()),
+        AclResponse::Document(Some(rendered)) => Ok(rendered),
+        AclResponse::Document(None) | AclResponse::CallerPermissions(_) | AclResponse::StoredToken(_) => {
+            Err(not_found())
+        }
     }
 }
 
@@ -201,8 +203,8 @@ pub(super) fn complete_token(view: &View, given: &AclToken) -> Result<AclToken, 
     }
     templates::check(&mut token.templated_policies, token.local)?;
     let identities = (&token.service_identities, &token.node_identities, &token.templated_policies);
-    let rights = (&token.policies, &token.roles, identities);
-    token.hash = fingerprint(&(rights, &token.description, token.local, &token.rules));
+    let permissions = (&token.policies, &token.roles, identities);
+    token.hash = fingerprint(&(permissions, &token.description, token.local, &token.rules));
     Ok(token)
 }
 
@@ -298,17 +300,17 @@ fn expiration(given: &AclToken, ttl: i64, now: Timestamp) -> Result<Option<Times
     let Some(life) = time.0.checked_sub(now.0) else {
         return Err(failed("ExpirationTime cannot be before CreateTime"));
     };
-    let shown = |duration| format_duration(duration);
+    let rendered = |duration| format_duration(duration);
     match nanos(life) {
         life if life > TOKEN_TTL_MAX => Err(failed(format!(
             "ExpirationTime cannot be more than {} in the future (was {})",
-            shown(TOKEN_TTL_MAX),
-            shown(life)
+            rendered(TOKEN_TTL_MAX),
+            rendered(life)
         ))),
         life if life < TOKEN_TTL_MIN => Err(failed(format!(
             "ExpirationTime cannot be less than {} in the future (was {})",
-            shown(TOKEN_TTL_MIN),
-            shown(life)
+            rendered(TOKEN_TTL_MIN),
+            rendered(life)
         ))),
         _ => Ok(Some(time)),
     }
@@ -460,8 +462,8 @@ fn put_role(view: &View, given: &AclRole, context: &Context<'_>) -> Result<Prepa
     role.policies = links::policies_by_id(view, &given.policies)?;
     check_identities(&mut role.service_identities, &mut role.node_identities, "role")?;
     templates::check(&mut role.templated_policies, false)?;
-    let rights = (&role.policies, &role.service_identities, &role.node_identities, &role.templated_policies);
-    role.hash = fingerprint(&(&role.name, &role.description, rights));
+    let permissions = (&role.policies, &role.service_identities, &role.node_identities, &role.templated_policies);
+    role.hash = fingerprint(&(&role.name, &role.description, permissions));
     let id = role.id.clone();
     Ok((Some(AclCommand::PutRole(Box::new(role))), Subject::Role(id)))
 }

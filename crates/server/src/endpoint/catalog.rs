@@ -112,8 +112,8 @@ pub(super) fn check_uuid(id: &str) -> Result<(), RequestError> {
     }
     match id.bytes().enumerate().find(|(at, byte)| !is_group_end(*at) && !byte.is_ascii_hexdigit()) {
         Some((_, byte)) => {
-            let shown = char::from(byte);
-            Err(failed(format!("Bad node ID: encoding/hex: invalid byte: U+{byte:04X} {shown:?}")))
+            let rendered = char::from(byte);
+            Err(failed(format!("Bad node ID: encoding/hex: invalid byte: U+{byte:04X} {rendered:?}")))
         }
         None => Ok(()),
     }

@@ -9,7 +9,7 @@ use state::{Instance, View};
 
 use super::{has_meta, has_tags, join_json};
 use crate::acl::Caller;
-use crate::acl::rows::sees;
+use crate::acl::rows::can_read;
 use crate::filter_rows::{CheckRow, HealthRow};
 use crate::near::Near;
 use crate::request::Answer;
@@ -46,7 +46,7 @@ pub(super) fn render<'a>(
 ) -> (Bytes, bool) {
     let mut is_filtered = false;
     let is_seen = |instance: &&Arc<Instance>| {
-        let is_seen = sees(wanted.caller, &instance.node.node, &instance.service.service);
+        let is_seen = can_read(wanted.caller, &instance.node.node, &instance.service.service);
         is_filtered |= !is_seen;
         is_seen
     };

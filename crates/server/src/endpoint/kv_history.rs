@@ -37,7 +37,7 @@ pub(super) fn at(view: &View, key: &Key, index: u64, is_recurse: bool) -> Result
     found.map(Answer::Kv).map_err(refused)
 }
 
-pub(super) fn shown<'a>(key: &'a Key, versions: &'a [KvVersion]) -> Vec<VersionJson<'a>> {
+pub(super) fn to_api<'a>(key: &'a Key, versions: &'a [KvVersion]) -> Vec<VersionJson<'a>> {
     let show = |version: &'a KvVersion| match &version.entry {
         Some(entry) => VersionJson::Entry(TimedKvEntry::from(&**entry)),
         None => VersionJson::Deletion { key, deleted: true, modify_index: version.index, modify_time: version.time },

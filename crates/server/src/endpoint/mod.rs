@@ -27,7 +27,7 @@ use crate::acl::{self, Caller};
 use crate::leader::lock_delays::LockClock;
 use crate::near::sorted;
 use crate::request::{Answer, ErrorKind, MeshQuery, Page, Query, RequestError, Response, UiQuery, Write};
-use crate::shared::QueryResult;
+use crate::result_cache::QueryResult;
 use crate::{mesh, peering, replication};
 
 pub use coordinate::{check_coordinate, datacenters as datacenter_coordinates};
@@ -199,9 +199,9 @@ fn evaluate_visible(
     datacenter: &str,
 ) -> Result<(Answer, bool), RequestError> {
     acl::table::check_query(caller, query)?;
-    let mut answer = rows(view, caller, query, filter, datacenter)?;
-    let is_filtered = caller.scope() != 0 && acl::rows::retain_visible(caller, query, &mut answer);
-    Ok((answer, is_filtered))
+    let mut response = rows(view, caller, query, filter, datacenter)?;
+    let is_filtered = caller.scope() != 0 && acl::rows::retain_visible(caller, query, &mut response);
+    Ok((response, is_filtered))
 }
 
 fn rows(
@@ -259,7 +259,7 @@ fn rows(
         Query::AllHealth { tags, passing, meta } => {
             health::rows(view.instances(), &health::InstanceSelection { tags, passing: *passing, meta, filter, caller })
         }
-        Query::Txn { operations } => match acl::check::txn_looks(caller, operations) {
+        Query::Txn { operations } => match acl::check::txn_reads(caller, operations) {
             refused if refused.errors.is_empty() => txn::read_txn(view, operations),
             refused => Answer::Txn(refused),
         },
@@ -291,11 +291,11 @@ pub fn evaluate_page(
     page: &Page,
     datacenter: &str,
 ) -> Result<(Answer, bool), RequestError> {
-    let (mut answer, is_filtered) = evaluate_visible(view, caller, query, filter, datacenter)?;
+    let (mut response, is_filtered) = evaluate_visible(view, caller, query, filter, datacenter)?;
     if page.merges_config {
-        mesh::merge(view, &mut answer);
+        mesh::merge(view, &mut response);
     }
-    Ok((if page.is_whole() { answer } else { page::cut(answer, query, page) }, is_filtered))
+    Ok((if page.is_whole() { response } else { page::cut(response, query, page) }, is_filtered))
 }
 
 /// Returns the result of a query as JSON.
@@ -315,13 +315,13 @@ pub(crate) fn render(
         let (json, is_filtered) = health::render(sorted(view, near, view.instances_of(service)), &wanted);
         return Ok(QueryResult { is_filtered, ..QueryResult::json(true, json) });
     }
-    let (answer, is_filtered) = evaluate_page(view, caller, query, filter, page, datacenter)?;
-    Ok(QueryResult { fencing_token: fencing_token(view, query, &answer), is_filtered, ..encode(&answer, query)? })
+    let (response, is_filtered) = evaluate_page(view, caller, query, filter, page, datacenter)?;
+    Ok(QueryResult { fencing_token: fencing_token(view, query, &response), is_filtered, ..encode(&response, query)? })
 }
 
 /// Returns the fencing token of a result with a single entry, evaluated on this view; 0 if the entry is not locked.
-pub(crate) fn fencing_token(view: &View, query: &Query, answer: &Answer) -> u64 {
-    match answer {
+pub(crate) fn fencing_token(view: &View, query: &Query, response: &Answer) -> u64 {
+    match response {
         // A past state has no current lock holder.
         _ if matches!(query, Query::KvAt { .. }) => 0,
         Answer::Kv(entries) => entries.first().filter(|_| entries.len() == 1).map_or(0, |it| view.fencing_token(it)),
@@ -329,8 +329,8 @@ pub(crate) fn fencing_token(view: &View, query: &Query, answer: &Answer) -> u64 
     }
 }
 
-fn encode(answer: &Answer, query: &Query) -> Result<QueryResult, RequestError> {
-    let (found, json) = match answer {
+fn encode(response: &Answer, query: &Query) -> Result<QueryResult, RequestError> {
+    let (found, json) = match response {
         Answer::Kv(rows) if kv::wants_times(query) => (!rows.is_empty(), to_json(&kv::timed(rows))),
         Answer::Kv(rows) => (!rows.is_empty(), to_json(rows)),
         Answer::Keys(keys) => (!keys.is_empty(), to_json(keys)),
@@ -343,9 +343,9 @@ fn encode(answer: &Answer, query: &Query) -> Result<QueryResult, RequestError> {
         Answer::Sessions(rows) => (true, to_json(rows)),
         Answer::NodeDump(dump) => (true, to_json(dump)),
         Answer::KvSince(changes) => (true, to_json(changes)),
-        Answer::KvHistory(key, versions) => (!versions.is_empty(), to_json(&kv_history::shown(key, versions))),
-        Answer::Txn(answer) => (true, to_json(answer)),
-        Answer::Acl(answer) => answer.encode(),
+        Answer::KvHistory(key, versions) => (!versions.is_empty(), to_json(&kv_history::to_api(key, versions))),
+        Answer::Txn(response) => (true, to_json(response)),
+        Answer::Acl(response) => response.encode(),
         Answer::Document(document) => (document.is_some(), to_json(document)),
         Answer::Coordinates(rows) => (!rows.is_empty(), to_json(rows)),
         Answer::PreparedQueries(queries) => (true, to_json(queries)),
@@ -423,7 +423,7 @@ pub fn prepare_write(view: &View, write: &Write, leading: &Leading<'_>) -> Resul
         Write::Mesh(write) => mesh::prepare(view, write, leading.time)?,
         Write::Txn(operations) => match txn::prepare(view, operations, leading) {
             Ok(operations) => Command::Txn(operations),
-            Err(answer) => return Ok(Prepared::Answer(Response::Txn(answer))),
+            Err(response) => return Ok(Prepared::Answer(Response::Txn(response))),
         },
         // ACL writes also need the caller, the time and random IDs.
         Write::Acl(_) => return Err(failed("ACL changes are prepared by acl::write")),
@@ -444,7 +444,7 @@ pub fn finish_write(outcome: Outcome) -> Result<Response, RequestError> {
     match outcome {
         Outcome::Bool(done) => Ok(Response::Written(done)),
         Outcome::Locked { token } => Ok(Response::Locked { fencing_token: token }),
-        Outcome::Txn(answer) => Ok(Response::Txn(answer)),
+        Outcome::Txn(response) => Ok(Response::Txn(response)),
         Outcome::Skipped => Ok(Response::Written(true)),
         Outcome::Error(text) => Err(failed(text)),
     }

@@ -12,11 +12,11 @@ use crate::request::{Answer, Page, Query};
 const SEPARATOR: u8 = b'/';
 
 /// Returns a page of a result. Results that are not lists are returned unchanged.
-pub(super) fn cut(answer: Answer, query: &Query, page: &Page) -> Answer {
+pub(super) fn cut(response: Answer, query: &Query, page: &Page) -> Answer {
     let instance =
         |node: &str, service: &NodeService| format!("{}/{node}/{}", service.service, service.id).into_bytes();
     let of_check = |check: &HealthCheck| format!("{}/{}", check.node, check.check_id).into_bytes();
-    match answer {
+    match response {
         Answer::Kv(mut entries) => {
             if let (Some(depth), Query::KvList { prefix, .. }) = (page.depth, query) {
                 entries.retain(|entry| cut_at(&entry.key, prefix.len(), depth).is_none());
@@ -25,8 +25,8 @@ pub(super) fn cut(answer: Answer, query: &Query, page: &Page) -> Answer {
         }
         Answer::Keys(mut keys) => {
             if let (Some(depth), Query::KvKeys { prefix, .. }) = (page.depth, query) {
-                let folder = |key: &Key| cut_at(key, prefix.len(), depth).map_or_else(|| key.clone(), Key::new);
-                keys = keys.iter().map(folder).collect();
+                let dir = |key: &Key| cut_at(key, prefix.len(), depth).map_or_else(|| key.clone(), Key::new);
+                keys = keys.iter().map(dir).collect();
                 keys.dedup();
             }
             Answer::Keys(rows(keys, page, |key| key.to_vec()))
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn depth_counts_folders_below_the_prefix() {
+    fn depth_counts_dirs_below_the_prefix() {
         let page = |depth| Page { limit: None, after: String::new(), depth: Some(depth), merges_config: false };
         let all = || keys(&["p/a", "p/b/", "p/b/c", "p/b/c/d", "p/e/f"]);
         assert_eq!(cut(all(), &under("p/"), &page(1)), keys(&["p/a", "p/b/", "p/e/"]));

@@ -29,7 +29,7 @@ pub(super) fn on_node(view: &View, node: &NodeName) -> Answer {
 /// # Errors
 /// Returns an error if the ID is invalid.
 pub fn check_id(id: &str) -> Result<(), RequestError> {
-    let wrong = |why: String| Err(failed(format!("failed session lookup: index error: {why}")));
+    let wrong = |reason: String| Err(failed(format!("failed session lookup: index error: {reason}")));
     if id.len() != ID_LENGTH {
         return wrong("UUID must be 36 characters".to_owned());
     }

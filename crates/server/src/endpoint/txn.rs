@@ -1,25 +1,25 @@
 //! `/v1/txn`.
 
-use model::{KvVerb, ObjectVerb, TxnAnswer, TxnError, TxnOp, TxnRead};
+use model::{KvVerb, ObjectVerb, TxnError, TxnOp, TxnRead, TxnResponse};
 use state::View;
 
 use super::{Leading, catalog, kv};
 use crate::request::{Answer, RequestError};
 
 pub(super) fn read_txn(view: &View, operations: &[TxnRead]) -> Answer {
-    let mut answer = TxnAnswer::default();
+    let mut response = TxnResponse::default();
     for (op_index, operation) in operations.iter().enumerate() {
-        if let Err(error) = check_look(operation) {
-            answer.errors.push(TxnError { op_index, what: error.message });
+        if let Err(error) = check_read(operation) {
+            response.errors.push(TxnError { op_index, what: error.message });
         }
     }
-    Answer::Txn(if answer.errors.is_empty() { view.read_txn(operations) } else { answer })
+    Answer::Txn(if response.errors.is_empty() { view.read_txn(operations) } else { response })
 }
 
 /// Validates the operations and sets derived fields. The response contains the errors of all invalid operations.
-pub(super) fn prepare(view: &View, operations: &[TxnOp], leading: &Leading<'_>) -> Result<Vec<TxnOp>, TxnAnswer> {
+pub(super) fn prepare(view: &View, operations: &[TxnOp], leading: &Leading<'_>) -> Result<Vec<TxnOp>, TxnResponse> {
     let mut prepared = Vec::with_capacity(operations.len());
-    let mut refused = TxnAnswer::default();
+    let mut refused = TxnResponse::default();
     for (op_index, operation) in operations.iter().enumerate() {
         match prepare_operation(view, operation.clone(), leading) {
             Ok(operation) => prepared.push(operation),
@@ -31,7 +31,7 @@ pub(super) fn prepare(view: &View, operations: &[TxnOp], leading: &Leading<'_>) 
 
 fn prepare_operation(view: &View, mut operation: TxnOp, leading: &Leading<'_>) -> Result<TxnOp, RequestError> {
     match &mut operation {
-        TxnOp::Look(look) => check_look(look)?,
+        TxnOp::Read(read) => check_read(read)?,
         TxnOp::Kv(change) if change.verb == KvVerb::DeleteTree => {}
         TxnOp::Kv(change) => {
             check_key(&change.key)?;
@@ -60,8 +60,8 @@ fn prepare_operation(view: &View, mut operation: TxnOp, leading: &Leading<'_>) -
     Ok(operation)
 }
 
-fn check_look(look: &TxnRead) -> Result<(), RequestError> {
-    match look {
+fn check_read(read: &TxnRead) -> Result<(), RequestError> {
+    match read {
         TxnRead::KvGet { key }
         | TxnRead::KvGetOrEmpty { key }
         | TxnRead::KvTree { prefix: key }

@@ -10,8 +10,8 @@ use state::{Instance, View};
 
 use super::failed;
 use crate::acl::Caller;
-use crate::acl::mesh::sees_service;
-use crate::acl::rows::sees;
+use crate::acl::mesh::can_read_service;
+use crate::acl::rows::can_read;
 use crate::filter_rows::{HealthRow, NodeRow};
 use crate::request::{RequestError, UiQuery};
 
@@ -76,7 +76,7 @@ struct GatewayConfig {
 fn services<'a>(view: &'a View, caller: &Caller, filter: Option<&Filter>) -> Vec<Summary<'a>> {
     let mut by_name: BTreeMap<&str, Summary<'a>> = BTreeMap::new();
     let wanted = |instance: &&std::sync::Arc<Instance>| {
-        sees(caller, &instance.node.node, &instance.service.service)
+        can_read(caller, &instance.node.node, &instance.service.service)
             && filter.is_none_or(|filter| filter.matches(&HealthRow(&instance.row())))
     };
     for instance in view.instances().filter(wanted) {
@@ -90,11 +90,11 @@ fn services<'a>(view: &'a View, caller: &Caller, filter: Option<&Filter>) -> Vec
 /// services that have no configured host.
 fn gateway_services<'a>(view: &'a View, caller: &Caller, links: &'a [GatewayLink], zone: &str) -> Vec<Summary<'a>> {
     let mut by_name: BTreeMap<&str, Summary<'a>> = BTreeMap::new();
-    for link in links.iter().filter(|link| sees_service(caller, &link.service.name)) {
+    for link in links.iter().filter(|link| can_read_service(caller, &link.service.name)) {
         let name: &str = &link.service.name;
         let summary = by_name.entry(name).or_insert_with(|| {
             let mut summary = Summary { name, ..Summary::default() };
-            let seen = view.instances_of(name).filter(|it| sees(caller, &it.node.node, name));
+            let seen = view.instances_of(name).filter(|it| can_read(caller, &it.node.node, name));
             seen.for_each(|instance| summary.add(instance));
             summary
         });
@@ -185,11 +185,11 @@ fn nodes<'a>(view: &'a View, caller: &Caller, filter: Option<&Filter>) -> Vec<Du
 }
 
 fn dump<'a>(view: &'a View, caller: &Caller, node: &'a Node) -> Option<Dump<'a>> {
-    if !sees(caller, &node.node, "") {
+    if !can_read(caller, &node.node, "") {
         return None;
     }
-    let services = view.instances_on(&node.node).filter(|it| sees(caller, &node.node, &it.service.service));
-    let checks = view.checks_on(&node.node).filter(|check| sees(caller, &node.node, &check.service_name));
+    let services = view.instances_on(&node.node).filter(|it| can_read(caller, &node.node, &it.service.service));
+    let checks = view.checks_on(&node.node).filter(|check| can_read(caller, &node.node, &check.service_name));
     Some(Dump {
         id: &node.id,
         node: &node.node,

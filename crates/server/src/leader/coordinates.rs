@@ -26,11 +26,11 @@ impl CoordinateBatch {
     /// Removes all pending coordinates and returns the commands for those that have changed.
     pub fn take(&mut self, view: &View) -> Vec<Command> {
         let waiting = std::mem::take(&mut self.waiting).into_values();
-        let is_news = |coordinate: &NodeCoordinate| {
+        let is_changed = |coordinate: &NodeCoordinate| {
             let mut known = view.coordinates_of(&coordinate.node);
             view.node(&coordinate.node).is_some() && !known.any(|known| **known == *coordinate)
         };
-        let news: Vec<NodeCoordinate> = waiting.filter(is_news).collect();
+        let news: Vec<NodeCoordinate> = waiting.filter(is_changed).collect();
         news.chunks(COORDINATES_PER_COMMAND_MAX).map(|part| Command::Coordinates(part.to_vec())).collect()
     }
 }

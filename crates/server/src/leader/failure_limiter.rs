@@ -65,19 +65,19 @@ impl FailureLimiter {
         while self.turned.front().is_some_and(|turned| *turned + FAILURE_WINDOW <= now) {
             self.turned.pop_front();
         }
-        let places: HashMap<NodeName, usize> = self.waiting.drain(..).zip(0..).collect();
+        let positions: HashMap<NodeName, usize> = self.waiting.drain(..).zip(0..).collect();
         let (mut turns, mut free) = (Vec::new(), Vec::new());
         for write in writes {
             match turning(view, &write) {
-                Some(node) => turns.push((places.get(&node).copied().unwrap_or(usize::MAX), node, write)),
+                Some(node) => turns.push((positions.get(&node).copied().unwrap_or(usize::MAX), node, write)),
                 None => free.push(write),
             }
         }
         // Nodes that have waited longest come first, so a node that fails repeatedly cannot overtake them.
-        turns.sort_by_key(|(place, ..)| *place);
+        turns.sort_by_key(|(position, ..)| *position);
         let left = self.budget(members, datacenter).saturating_sub(self.turned.len());
         let held = turns.split_off(left.min(turns.len()));
-        let newly_waiting = held.iter().filter(|(place, ..)| *place == usize::MAX).count();
+        let newly_waiting = held.iter().filter(|(position, ..)| *position == usize::MAX).count();
         self.waiting = held.into_iter().map(|(_, node, _)| node).collect();
         let again_at = (!self.waiting.is_empty()).then(|| self.turned.front().map_or(now, |at| *at) + FAILURE_WINDOW);
         let turns = turns.into_iter().map(|(.., write)| write).collect();

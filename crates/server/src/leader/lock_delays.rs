@@ -10,7 +10,7 @@ use std::time::Duration;
 use model::LockDelay;
 use state::{Command, Source, Table, View};
 
-use crate::limits::{LOCK_DELAY_GRANULARITY, LOCK_DELAY_KEPT};
+use crate::limits::{LOCK_DELAY_GRANULARITY, LOCK_DELAY_RETENTION};
 
 /// Start times of lock-delays, as seen by one server.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ impl LockClock {
         let newest = view.index_of(Source::Tables(&[Table::LockDelays]));
         let mut seen = self.seen();
         // Entries of this age are longer than the maximum delay.
-        while seen.front().is_some_and(|first| first.at + LOCK_DELAY_KEPT < now) && seen.len() > 1 {
+        while seen.front().is_some_and(|first| first.at + LOCK_DELAY_RETENTION < now) && seen.len() > 1 {
             seen.pop_front();
         }
         let before = seen.len().checked_sub(2).and_then(|at| seen.get(at)).map_or(Duration::ZERO, |seen| seen.at);
@@ -64,7 +64,7 @@ impl LockClock {
     pub fn reap(&self, now: Duration, view: &View) -> Option<Command> {
         let oldest = view.lock_delays().map(|delay| delay.index).min()?;
         let seen = self.seen();
-        let long_ago = seen.iter().take_while(|seen| seen.at + LOCK_DELAY_KEPT <= now).last()?;
+        let long_ago = seen.iter().take_while(|seen| seen.at + LOCK_DELAY_RETENTION <= now).last()?;
         (long_ago.index >= oldest).then_some(Command::ReapLockDelays { index: long_ago.index })
     }
 }

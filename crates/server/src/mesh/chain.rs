@@ -105,7 +105,7 @@ pub(super) fn compile(
         customized: Overrides::default(),
     };
     let start = compiler.assemble()?;
-    compiler.refuse_circles(&start, &mut Vec::new(), &mut BTreeSet::new())?;
+    compiler.reject_cycles(&start, &mut Vec::new(), &mut BTreeSet::new())?;
     compiler.flatten_splitters()?;
     compiler.drop_unused(&start);
     let natural = if compiler.protocol.is_empty() { "tcp".to_owned() } else { std::mem::take(&mut compiler.protocol) };
@@ -294,8 +294,8 @@ impl Compiler<'_> {
         Ok(Some(key))
     }
 
-    fn too_large(&self, why: &str) -> String {
-        format!("discovery chain \"{}\" {why}; use fewer", self.service)
+    fn too_large(&self, reason: &str) -> String {
+        format!("discovery chain \"{}\" {reason}; use fewer", self.service)
     }
 
     /// Checks that all services in the chain use the same protocol.
@@ -320,7 +320,7 @@ impl Compiler<'_> {
             if !target.peer.is_empty() {
                 // Local config entries do not apply to services of another cluster.
                 target.subset_definition = json!({});
-                return if self.nodes.contains_key(&key) { Ok(key) } else { self.place_resolver(None, target, true) };
+                return if self.nodes.contains_key(&key) { Ok(key) } else { self.insert_resolver(None, target, true) };
             }
             self.record_protocol(&target.service)?;
             if self.nodes.contains_key(&key) {
@@ -337,8 +337,8 @@ impl Compiler<'_> {
                         return Err(format!("detected circular resolver redirect: [{}]", history.join(" -> ")));
                     }
                     if history.len() > CHAIN_REDIRECTS_MAX {
-                        let why = format!("is redirected more than {CHAIN_REDIRECTS_MAX} times");
-                        return Err(self.too_large(&why));
+                        let reason = format!("is redirected more than {CHAIN_REDIRECTS_MAX} times");
+                        return Err(self.too_large(&reason));
                     }
                     target = next;
                     continue;
@@ -355,11 +355,11 @@ impl Compiler<'_> {
                 return Err(format!("service \"{service}\" does not have a subset named \"{subset}\""));
             }
             target.subset_definition = definition.cloned().unwrap_or_else(|| json!({}));
-            return self.place_resolver(entry.as_ref(), target, is_failover);
+            return self.insert_resolver(entry.as_ref(), target, is_failover);
         }
     }
 
-    fn place_resolver(
+    fn insert_resolver(
         &mut self,
         entry: Option<&ConfigEntry>,
         mut target: Target,
@@ -456,7 +456,7 @@ impl Compiler<'_> {
     }
 
     /// Returns an error if the graph has a cycle. `done` contains the visited nodes that do not lead to one.
-    fn refuse_circles(&self, at: &str, path: &mut Vec<String>, done: &mut BTreeSet<String>) -> Result<(), String> {
+    fn reject_cycles(&self, at: &str, path: &mut Vec<String>, done: &mut BTreeSet<String>) -> Result<(), String> {
         if done.contains(at) {
             return Ok(());
         }
@@ -466,7 +466,7 @@ impl Compiler<'_> {
             return Err(format!("detected circular reference: [{}]", path.join(" -> ")));
         }
         for next in self.nexts(at) {
-            self.refuse_circles(&next, path, done)?;
+            self.reject_cycles(&next, path, done)?;
         }
         done.extend(path.pop());
         Ok(())

@@ -10,27 +10,27 @@ use crate::request::mesh::Overrides;
 
 /// Returns the `Chain` object of the response.
 pub(super) fn document(chain: Chain, trust_domain: &str) -> Json {
-    let mut shown = Map::new();
-    shown.insert("ServiceName".to_owned(), chain.service.into());
-    shown.insert("Namespace".to_owned(), DEFAULT_NAMESPACE.into());
-    shown.insert("Datacenter".to_owned(), chain.datacenter.into());
+    let mut rendered = Map::new();
+    rendered.insert("ServiceName".to_owned(), chain.service.into());
+    rendered.insert("Namespace".to_owned(), DEFAULT_NAMESPACE.into());
+    rendered.insert("Datacenter".to_owned(), chain.datacenter.into());
     if chain.customized != Overrides::default() {
-        shown.insert("CustomizationHash".to_owned(), customization_hash(&chain.customized).into());
+        rendered.insert("CustomizationHash".to_owned(), customization_hash(&chain.customized).into());
     }
     let is_default = matches!(chain.nodes.get(&chain.start), Some(Node::Resolver(resolver)) if resolver.is_default);
     if is_default {
-        shown.insert("Default".to_owned(), true.into());
+        rendered.insert("Default".to_owned(), true.into());
     }
-    shown.insert("Protocol".to_owned(), chain.protocol.into());
+    rendered.insert("Protocol".to_owned(), chain.protocol.into());
     if !chain.meta.is_null() {
-        shown.insert("ServiceMeta".to_owned(), chain.meta);
+        rendered.insert("ServiceMeta".to_owned(), chain.meta);
     }
-    shown.insert("StartNode".to_owned(), chain.start.into());
-    let nodes = chain.nodes.iter().map(|(key, shown)| (key.clone(), node(key, shown)));
-    shown.insert("Nodes".to_owned(), Json::Object(nodes.collect()));
-    let targets = chain.targets.iter().map(|(id, shown)| (id.clone(), target(id, shown, trust_domain)));
-    shown.insert("Targets".to_owned(), Json::Object(targets.collect()));
-    Json::Object(shown)
+    rendered.insert("StartNode".to_owned(), chain.start.into());
+    let nodes = chain.nodes.iter().map(|(key, rendered)| (key.clone(), node(key, rendered)));
+    rendered.insert("Nodes".to_owned(), Json::Object(nodes.collect()));
+    let targets = chain.targets.iter().map(|(id, rendered)| (id.clone(), target(id, rendered, trust_domain)));
+    rendered.insert("Targets".to_owned(), Json::Object(targets.collect()));
+    Json::Object(rendered)
 }
 
 fn node(key: &str, node: &Node) -> Json {
@@ -45,23 +45,23 @@ fn node(key: &str, node: &Node) -> Json {
             json!({"Type": "splitter", "Name": name, "Splits": splits.iter().map(split).collect::<Vec<_>>()})
         }
         Node::Resolver(resolver) => {
-            let mut shown = Map::new();
-            shown.insert("ConnectTimeout".to_owned(), duration(resolver.connect_timeout));
+            let mut rendered = Map::new();
+            rendered.insert("ConnectTimeout".to_owned(), duration(resolver.connect_timeout));
             if !resolver.request_timeout.is_empty() {
-                shown.insert("RequestTimeout".to_owned(), resolver.request_timeout.clone().into());
+                rendered.insert("RequestTimeout".to_owned(), resolver.request_timeout.clone().into());
             }
             if resolver.is_default {
-                shown.insert("Default".to_owned(), true.into());
+                rendered.insert("Default".to_owned(), true.into());
             }
-            shown.insert("Target".to_owned(), resolver.target.clone().into());
+            rendered.insert("Target".to_owned(), resolver.target.clone().into());
             if !resolver.failover.is_empty() {
                 let mut failover = json!({"Targets": resolver.failover});
                 if !resolver.failover_policy.is_null() {
                     failover["Policy"] = resolver.failover_policy.clone();
                 }
-                shown.insert("Failover".to_owned(), failover);
+                rendered.insert("Failover".to_owned(), failover);
             }
-            let mut node = json!({"Type": "resolver", "Name": name, "Resolver": shown});
+            let mut node = json!({"Type": "resolver", "Name": name, "Resolver": rendered});
             if !resolver.load_balancer.is_null() {
                 node["LoadBalancer"] = resolver.load_balancer.clone();
             }
@@ -91,29 +91,29 @@ fn certificate_name(target: &Target, trust_domain: &str) -> String {
 
 fn target(id: &str, target: &Target, trust_domain: &str) -> Json {
     let name = certificate_name(target, trust_domain);
-    let mut shown = Map::new();
-    shown.insert("ConnectTimeout".to_owned(), duration(target.connect_timeout));
-    shown.insert("ID".to_owned(), id.into());
-    shown.insert("Service".to_owned(), target.service.clone().into());
+    let mut rendered = Map::new();
+    rendered.insert("ConnectTimeout".to_owned(), duration(target.connect_timeout));
+    rendered.insert("ID".to_owned(), id.into());
+    rendered.insert("Service".to_owned(), target.service.clone().into());
     if !target.subset.is_empty() {
-        shown.insert("ServiceSubset".to_owned(), target.subset.clone().into());
+        rendered.insert("ServiceSubset".to_owned(), target.subset.clone().into());
     }
-    shown.insert("Namespace".to_owned(), target.namespace.clone().into());
+    rendered.insert("Namespace".to_owned(), target.namespace.clone().into());
     if target.peer.is_empty() {
-        shown.insert("Datacenter".to_owned(), target.datacenter.clone().into());
+        rendered.insert("Datacenter".to_owned(), target.datacenter.clone().into());
     } else {
-        shown.insert("Peer".to_owned(), target.peer.clone().into());
+        rendered.insert("Peer".to_owned(), target.peer.clone().into());
     }
     let gateway = if target.mesh_gateway.is_empty() { json!({}) } else { json!({"Mode": target.mesh_gateway}) };
-    shown.insert("MeshGateway".to_owned(), gateway);
-    shown.insert("Subset".to_owned(), target.subset_definition.clone());
+    rendered.insert("MeshGateway".to_owned(), gateway);
+    rendered.insert("Subset".to_owned(), target.subset_definition.clone());
     if !target.external_sni.is_empty() {
-        shown.insert("External".to_owned(), true.into());
+        rendered.insert("External".to_owned(), true.into());
     }
     let sni = if target.external_sni.is_empty() { &name } else { &target.external_sni };
-    shown.insert("SNI".to_owned(), sni.clone().into());
-    shown.insert("Name".to_owned(), name.into());
-    Json::Object(shown)
+    rendered.insert("SNI".to_owned(), sni.clone().into());
+    rendered.insert("Name".to_owned(), name.into());
+    Json::Object(rendered)
 }
 
 /// Returns the first eight digits of Consul's hash of the overrides (a structural hash based on 64-bit FNV-1), so that

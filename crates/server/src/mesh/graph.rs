@@ -31,9 +31,10 @@ impl<'a> Entries<'a> {
 
     fn all(&self, kind: EntryKind) -> Vec<&ConfigEntry> {
         let changed = self.change.filter(|(changed, ..)| *changed == kind);
-        let kept = self.view.config_entries_of(kind).map(AsRef::as_ref);
-        let kept = kept.filter(|entry| changed.is_none_or(|(_, name, _)| !name.eq_ignore_ascii_case(&entry.name)));
-        kept.chain(changed.and_then(|(_, _, entry)| entry)).collect()
+        let retained = self.view.config_entries_of(kind).map(AsRef::as_ref);
+        let retained =
+            retained.filter(|entry| changed.is_none_or(|(_, name, _)| !name.eq_ignore_ascii_case(&entry.name)));
+        retained.chain(changed.and_then(|(_, _, entry)| entry)).collect()
     }
 
     /// Returns the configured protocol of a service.

@@ -30,8 +30,8 @@ const OMITTED: [&str; 10] = [
 
 /// Returns an intention in the format of the API.
 pub(super) fn document(intention: &Intention) -> Json {
-    let shown = Intention { hash: digest(intention), ..intention.clone() };
-    let Ok(Json::Object(mut fields)) = serde_json::to_value(shown) else { return Json::Null };
+    let rendered = Intention { hash: digest(intention), ..intention.clone() };
+    let Ok(Json::Object(mut fields)) = serde_json::to_value(rendered) else { return Json::Null };
     let is_empty = |value: &Json| match value {
         Json::Null => true,
         Json::String(text) => text.is_empty(),

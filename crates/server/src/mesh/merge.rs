@@ -10,9 +10,9 @@ use crate::request::Answer;
 
 /// Adds the service defaults and the proxy defaults to the proxies and gateways in a result. Settings of an instance
 /// take precedence.
-pub(crate) fn merge(view: &View, answer: &mut Answer) {
+pub(crate) fn merge(view: &View, response: &mut Answer) {
     let entries = Entries::of(view);
-    match answer {
+    match response {
         Answer::ServiceNodes(rows) => rows.iter_mut().for_each(|row| merge_service(&entries, &mut row.service)),
         Answer::Health(rows) => {
             Arc::make_mut(rows).iter_mut().for_each(|row| merge_service(&entries, &mut row.service));
@@ -28,5 +28,5 @@ fn merge_service(entries: &Entries<'_>, service: &mut Arc<NodeService>) {
     let all = entries.get(EntryKind::ProxyDefaults, "global");
     let (own, all) = (own.map(|own| &own.fields), all.map(|all| &all.fields));
     let service = Arc::make_mut(service);
-    service.proxy = model::shown_proxy(merge_central_config(&service.proxy, own, all));
+    service.proxy = model::proxy_json(merge_central_config(&service.proxy, own, all));
 }

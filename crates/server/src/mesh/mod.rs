@@ -24,7 +24,7 @@ use state::{Command, DeleteConfigEntry, DeleteIntention, PutConfigEntry, Source,
 pub use crate::request::mesh::{IntentionCheck, MeshQuery, MeshWrite, Overrides};
 pub(crate) use merge::merge;
 
-use crate::acl::{Caller, denied, mesh as rights};
+use crate::acl::{Caller, denied, mesh as permissions};
 use crate::request::{ErrorKind, RequestError};
 
 /// Returns the data that a query depends on.
@@ -55,31 +55,32 @@ pub(crate) fn evaluate(
     match query {
         MeshQuery::ConfigEntry { kind, name } => view.config_entry(*kind, name).map(document).transpose(),
         MeshQuery::ConfigEntries { kind: Some(kind) } => {
-            documents(view.config_entries_of(*kind).filter(|it| rights::sees_entry(caller, it.kind, &it.name)))
+            documents(view.config_entries_of(*kind).filter(|it| permissions::can_read_entry(caller, it.kind, &it.name)))
                 .map(Some)
         }
         MeshQuery::ConfigEntries { kind: None } => {
-            documents(view.config_entries().filter(|it| rights::sees_entry(caller, it.kind, &it.name))).map(Some)
+            documents(view.config_entries().filter(|it| permissions::can_read_entry(caller, it.kind, &it.name)))
+                .map(Some)
         }
         MeshQuery::Intentions => {
             let all = intentions::sorted(view, filter);
-            let seen = all.iter().filter(|it| rights::sees_intention(caller, it));
+            let seen = all.iter().filter(|it| permissions::can_read_intention(caller, it));
             Ok(Some(seen.map(intentions::document).collect()))
         }
-        MeshQuery::Intention { id } => shown_intention(caller, view.intention(id)),
+        MeshQuery::Intention { id } => visible_intention(caller, view.intention(id)),
         MeshQuery::ExactIntention { source, destination } => {
             let is_it = |it: &Intention| {
                 it.source_peer.is_empty()
                     && it.source_name.eq_ignore_ascii_case(source)
                     && it.destination_name.eq_ignore_ascii_case(destination)
             };
-            shown_intention(caller, view.intentions_to(destination).into_iter().find(is_it))
+            visible_intention(caller, view.intentions_to(destination).into_iter().find(is_it))
         }
         MeshQuery::IntentionMatch { side, names } => intention_match(view, *side, names).map(Some),
         MeshQuery::IntentionCheck(check) => Ok(Some(intentions::check(view, caller, check))),
         MeshQuery::GatewayServices { gateway } => {
             let mut links = view.gateway_links(gateway);
-            links.retain(|link| rights::sees_service(caller, &link.service.name));
+            links.retain(|link| permissions::can_read_service(caller, &link.service.name));
             documents(links.iter()).map(Some)
         }
         MeshQuery::ExportedServices => documents(exports::filtered(view, filter).iter()).map(Some),
@@ -101,9 +102,9 @@ pub(crate) fn evaluate(
     }
 }
 
-fn shown_intention(caller: &Caller, found: Option<Intention>) -> Result<Option<Json>, RequestError> {
+fn visible_intention(caller: &Caller, found: Option<Intention>) -> Result<Option<Json>, RequestError> {
     match found {
-        Some(found) if !rights::sees_intention(caller, &found) => Err(denied()),
+        Some(found) if !permissions::can_read_intention(caller, &found) => Err(denied()),
         found => Ok(found.as_ref().map(intentions::document)),
     }
 }
@@ -117,15 +118,15 @@ fn documents<T: serde::Serialize>(values: impl Iterator<Item = T>) -> Result<Jso
 }
 
 fn intention_match(view: &View, side: IntentionSide, names: &[String]) -> Result<Json, RequestError> {
-    let mut answer = serde_json::Map::new();
+    let mut response = serde_json::Map::new();
     for name in names {
         let (namespace, bare) = intentions::split_name(name).map_err(failed)?;
         let matching = intentions::matching(view, side, namespace, bare);
-        let shown: Vec<Json> = matching.iter().map(intentions::document).collect();
-        answer.insert(name.clone(), if shown.is_empty() { Value::Null } else { Value::Array(shown) });
+        let rendered: Vec<Json> = matching.iter().map(intentions::document).collect();
+        response.insert(name.clone(), if rendered.is_empty() { Value::Null } else { Value::Array(rendered) });
     }
-    answer.sort_keys();
-    Ok(Value::Object(answer))
+    response.sort_keys();
+    Ok(Value::Object(response))
 }
 
 fn roots(view: &View) -> Result<Json, RequestError> {

@@ -67,8 +67,11 @@ mod tests {
         store.apply(1, &super::super::rules::put(&store.reader().view(), peering).encode());
         store.publish();
         let view = store.reader().view();
-        let shown = evaluate(&view, &PeeringQuery::Peerings).expect("a list").to_string();
-        assert!(shown.contains("\"west\"") && shown.contains("\"ACTIVE\"") && !shown.contains("hidden"), "{shown}");
+        let rendered = evaluate(&view, &PeeringQuery::Peerings).expect("a list").to_string();
+        assert!(
+            rendered.contains("\"west\"") && rendered.contains("\"ACTIVE\"") && !rendered.contains("hidden"),
+            "{rendered}"
+        );
         assert_eq!(evaluate(&view, &PeeringQuery::Peering { name: "east".to_owned() }), None);
     }
 }

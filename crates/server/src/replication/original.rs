@@ -70,7 +70,7 @@ impl ReplicatedObject {
         match self {
             Self::Policy(_) | Self::Role(_) => caller.allows(Resource::Acl, "", Level::Read),
             Self::Token(_) => caller.allows(Resource::Acl, "", Level::Write),
-            Self::ConfigEntry(entry) => mesh::sees_entry(caller, entry.kind, &entry.name),
+            Self::ConfigEntry(entry) => mesh::can_read_entry(caller, entry.kind, &entry.name),
             Self::Entry(entry) => caller.allows(Resource::Key, &entry.key, Level::Read),
         }
     }
@@ -89,7 +89,7 @@ impl ReplicatedObject {
     /// Returns another object in a view with the same unique value: the name of a policy or role, or the secret of a
     /// token. At the source, that object has been changed or deleted, which is replicated later. Local tokens are
     /// ignored.
-    pub(super) fn in_the_way(&self, view: &View) -> Option<Self> {
+    pub(super) fn conflicting(&self, view: &View) -> Option<Self> {
         let other = match self {
             Self::Policy(new) => view.acl_policy_by_name(&new.name).cloned().map(Self::Policy),
             Self::Role(new) => view.acl_role_by_name(&new.name).cloned().map(Self::Role),
@@ -104,7 +104,7 @@ impl ReplicatedObject {
 
     /// Returns the command that releases the unique value of this object. Policies and roles stay in effect, with their
     /// ID as a temporary name.
-    pub(super) fn make_room(&self) -> Option<Command> {
+    pub(super) fn free_name(&self) -> Option<Command> {
         match self {
             Self::Policy(row) => {
                 Self::Policy(Arc::new(AclPolicy { name: row.id.clone(), ..AclPolicy::clone(row) })).put()
@@ -117,7 +117,7 @@ impl ReplicatedObject {
     /// Returns whether both are equal, except for values that differ between datacenters: indexes, locks and
     /// timestamps.
     #[must_use]
-    pub fn says_the_same(&self, other: &Self) -> bool {
+    pub fn has_same_content(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Entry(one), Self::Entry(other)) => one.value == other.value && one.flags == other.flags,
             _ => self.without_indexes() == other.without_indexes(),

@@ -66,8 +66,8 @@ fn read_belongs_there(primary: &Primary, query: &AclQuery) -> Result<bool, Reque
         | AclQuery::Role { .. }
         | AclQuery::RoleByName { .. }
         | AclQuery::Roles { .. }
-        | AclQuery::Rights
-        | AclQuery::Visitor
+        | AclQuery::CallerPermissions
+        | AclQuery::StoredToken
         | AclQuery::Explain { .. }
         | AclQuery::Templates
         | AclQuery::Template { .. }

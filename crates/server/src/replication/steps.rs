@@ -31,21 +31,21 @@ pub fn progress_of(view: &View, source: &str, prefix: &Key) -> Progress {
 pub fn steps(
     view: &View,
     (of, source): (&ReplicatedKind, &str),
-    told: &SourceChanges,
+    source_changes: &SourceChanges,
     time: Timestamp,
 ) -> Vec<Vec<Command>> {
-    let own = told.gone.iter().flat_map(|gone| {
+    let own = source_changes.gone.iter().flat_map(|gone| {
         let rows = original::under(view, of, &gone.under).into_iter();
         rows.filter(|row| !gone.left.contains(&row.key()))
     });
     let gone: Vec<ReplicatedObject> = own.collect();
-    let differs = |row: &&ReplicatedObject| row.counterpart(view).is_none_or(|own| !own.says_the_same(row));
-    let written: Vec<&ReplicatedObject> = told.written.iter().filter(differs).collect();
+    let differs = |row: &&ReplicatedObject| row.counterpart(view).is_none_or(|own| !own.has_same_content(row));
+    let written: Vec<&ReplicatedObject> = source_changes.written.iter().filter(differs).collect();
     if let ReplicatedKind::Keys(prefix) = of {
-        return key_steps(&gone, &written, &mark_of(source, prefix), told.progress, time);
+        return key_steps(&gone, &written, &mark_of(source, prefix), source_changes.progress, time);
     }
-    let in_the_way = written.iter().filter_map(|row| row.in_the_way(view));
-    let mut first: BTreeMap<Key, Option<Command>> = in_the_way.map(|row| (row.key(), row.make_room())).collect();
+    let conflicting = written.iter().filter_map(|row| row.conflicting(view));
+    let mut first: BTreeMap<Key, Option<Command>> = conflicting.map(|row| (row.key(), row.free_name())).collect();
     first.extend(gone.into_iter().map(|row| (row.key(), row.delete())));
     let first: Vec<Command> = first.into_values().flatten().collect();
     let then: Vec<Command> = written.iter().filter_map(|row| row.put()).collect();

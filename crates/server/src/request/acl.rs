@@ -45,9 +45,11 @@ pub enum AclQuery {
     /// All auth methods.
     AuthMethods,
     /// Permissions of the caller, for agents that authorize requests themselves.
-    Rights,
+    #[serde(rename = "Rights")]
+    CallerPermissions,
     /// Caller's token as stored, for a datacenter without token replication.
-    Visitor,
+    #[serde(rename = "Visitor")]
+    StoredToken,
     /// Rules of a legacy token in the current syntax.
     Translated { accessor: String },
     /// Explanation of a decision, with the rule behind it.
@@ -67,7 +69,7 @@ pub enum AclQuery {
 /// Permissions of a token, for agents that authorize requests themselves.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Rights {
+pub struct CallerPermissions {
     /// True if everything is allowed because ACLs are disabled on the servers.
     pub everything: bool,
     /// Policies as text.
@@ -80,13 +82,16 @@ pub struct Rights {
 
 /// Result of an ACL query.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum AclAnswer {
+pub enum AclResponse {
     /// Object or list in the format of the HTTP API; `None` if it does not exist.
-    Shown(Option<Json>),
-    /// Result of [`AclQuery::Rights`].
-    Rights(Rights),
-    /// Result of [`AclQuery::Visitor`]; `None` if the token is only valid in this datacenter.
-    Visitor(Option<Arc<AclToken>>),
+    #[serde(rename = "Shown")]
+    Document(Option<Json>),
+    /// Result of [`AclQuery::CallerPermissions`].
+    #[serde(rename = "Rights")]
+    CallerPermissions(CallerPermissions),
+    /// Result of [`AclQuery::StoredToken`]; `None` if the token is only valid in this datacenter.
+    #[serde(rename = "Visitor")]
+    StoredToken(Option<Arc<AclToken>>),
 }
 
 /// ACL change.

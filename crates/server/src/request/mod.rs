@@ -15,7 +15,7 @@ use model::{
     AutopilotChange, AutopilotConfig, AutopilotHealth, AutopilotState, CheckServiceNode, DatacenterCoordinates,
     Deregistration, HealthCheck, Key, KvEntry, KvSince, KvVersion, Node, NodeCoordinate, NodeName, NodeServices,
     PreparedQuery, QueryExecution, RaftConfiguration, Registration, Replication, ServerId, ServiceInstance,
-    ServiceName, ServiceQuery, ServiceUsage, Session, SessionId, TextMap, Token, TxnAnswer, TxnOp, TxnRead,
+    ServiceName, ServiceQuery, ServiceUsage, Session, SessionId, TextMap, Token, TxnOp, TxnRead, TxnResponse,
 };
 pub use model::{KvChange, KvCopy, KvVerb};
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ pub mod replication;
 
 pub use mesh::{IntentionCheck, MeshQuery, MeshWrite, Overrides};
 
-use acl::{AclAnswer, AclQuery, AclWrite};
+use acl::{AclQuery, AclResponse, AclWrite};
 use peering::{PeerReply, PeeringQuery, PeeringRequest};
 use replication::{Changes, SourceChanges};
 
@@ -416,7 +416,7 @@ pub enum Response {
     /// Response to [`Action::Write`]: `true`, or `false` if a compare-and-set operation did not match.
     Written(bool),
     /// Response to [`Write::Txn`].
-    Txn(TxnAnswer),
+    Txn(TxnResponse),
     /// Response to [`Cluster::Leader`].
     Leader(String),
     /// Response to [`Cluster::Peers`] and [`Cluster::Datacenters`].
@@ -522,13 +522,13 @@ pub enum Answer {
     /// Node with its instances and checks; `None` if it does not exist.
     NodeDump(Option<(NodeServices, Vec<Arc<HealthCheck>>)>),
     /// Result of a read-only transaction.
-    Txn(TxnAnswer),
+    Txn(TxnResponse),
     /// Changes of keys.
     KvSince(KvSince),
     /// Versions of a key, newest first.
     KvHistory(Key, Vec<KvVersion>),
     /// Result of an ACL query.
-    Acl(AclAnswer),
+    Acl(AclResponse),
     /// JSON document; `None` if the object does not exist.
     Document(Option<model::Json>),
     /// Coordinates of nodes.

@@ -6,7 +6,7 @@ use acl::{Default as Policy, Level, Resource};
 use model::{AclLink, AclPolicy, AclToken, PreparedQuery, ServiceIdentity, ServiceQuery, Timestamp, Token};
 use serde_json::json;
 use server::acl::write::{finish, initialize, prepare, reap};
-use server::acl::{AclQuery, AclWrite, Caller, Context, Guard, Settings, Subject, table};
+use server::acl::{AclQuery, AclSettings, AclWrite, Caller, Context, Guard, Subject, table};
 use server::blocking::{Requester, read};
 use server::request::{Body, ExecuteQuery, Form, Query, ReadOptions, RequestError};
 use state::Command;
@@ -25,7 +25,7 @@ struct World {
 impl World {
     fn new() -> Self {
         let settings =
-            Settings { enabled: true, default: Policy::Deny, datacenter: "dc1".to_owned(), ..Settings::off() };
+            AclSettings { enabled: true, default: Policy::Deny, datacenter: "dc1".to_owned(), ..AclSettings::off() };
         let mut world = Self { fixture: Fixture::new(), guard: Guard::new(settings), ids: 1.into() };
         let register = |node: &str, service: &str| json!({"Node": node, "Address": "1.1.1.1", "Service": {"Service": service, "ID": service}});
         for (node, service) in [("n1", "web"), ("n2", "db")] {
@@ -76,12 +76,12 @@ impl World {
         let link = AclLink { id: String::new(), name: name.to_owned() };
         let token = AclToken { policies: vec![link], ..AclToken::default() };
         let subject = self.change(ROOT, &AclWrite::CreateToken { token, ttl }).expect("a token");
-        let shown = finish(&self.fixture.reader.load(), &subject).expect("it is there");
-        assert_eq!(shown["Policies"][0]["Name"], name);
-        shown["SecretID"].as_str().expect("a secret").to_owned()
+        let rendered = finish(&self.fixture.reader.load(), &subject).expect("it is there");
+        assert_eq!(rendered["Policies"][0]["Name"], name);
+        rendered["SecretID"].as_str().expect("a secret").to_owned()
     }
 
-    fn ask(&self, secret: &str, query: Query) -> Result<(bool, String), RequestError> {
+    fn send_request(&self, secret: &str, query: Query) -> Result<(bool, String), RequestError> {
         let token = Token::new(secret);
         let who = Requester { guard: &self.guard, token: &token, now: || NOW };
         let options = ReadOptions { form: Form::Json, ..ReadOptions::default() };
@@ -102,22 +102,22 @@ fn cached_results_are_separated_by_permissions() {
         0,
     );
     for _ in 0..2 {
-        assert!(world.ask(ROOT, list("")).expect("allowed").1.contains("secret"));
-        assert!(!world.ask(&web, list("")).expect("filtered").1.contains("secret"));
-        assert_eq!(world.ask("", list("")).expect("filtered").1, "[]");
-        assert!(world.ask(ROOT, health("db", false)).expect("allowed").1.contains("\"n2\""));
-        assert_eq!(world.ask(&web, health("db", false)).expect("filtered").1, "[]");
-        assert!(world.ask(&web, health("web", false)).expect("allowed").1.contains("\"n1\""));
-        assert_eq!(world.ask("", health("web", false)).expect("filtered").1, "[]");
+        assert!(world.send_request(ROOT, list("")).expect("allowed").1.contains("secret"));
+        assert!(!world.send_request(&web, list("")).expect("filtered").1.contains("secret"));
+        assert_eq!(world.send_request("", list("")).expect("filtered").1, "[]");
+        assert!(world.send_request(ROOT, health("db", false)).expect("allowed").1.contains("\"n2\""));
+        assert_eq!(world.send_request(&web, health("db", false)).expect("filtered").1, "[]");
+        assert!(world.send_request(&web, health("web", false)).expect("allowed").1.contains("\"n1\""));
+        assert_eq!(world.send_request("", health("web", false)).expect("filtered").1, "[]");
     }
-    let error = world.ask(&web, get("secret")).expect_err("denied");
+    let error = world.send_request(&web, get("secret")).expect_err("denied");
     assert!(error.message.ends_with("' lacks permission 'key:read' on \"secret\""), "{}", error.message);
-    let error = world.ask("99999999-0000-4000-8000-000000000001", get("web/a")).expect_err("unknown");
+    let error = world.send_request("99999999-0000-4000-8000-000000000001", get("web/a")).expect_err("unknown");
     assert_eq!(error.message, "ACL not found");
-    let own = |secret: &str| world.ask(secret, Query::Acl(AclQuery::TokenSelf)).map(|(_, json)| json);
+    let own = |secret: &str| world.send_request(secret, Query::Acl(AclQuery::TokenSelf)).map(|(_, json)| json);
     assert!(own(&web).expect("its own").contains(&web) && own(ROOT).expect("its own").contains(ROOT));
     assert_eq!(own("").expect_err("nobody").message, "ACL not found");
-    let all = world.ask(
+    let all = world.send_request(
         ROOT,
         Query::Acl(AclQuery::Tokens {
             policy: String::new(),
@@ -146,16 +146,16 @@ fn a_prepared_query_is_executed_with_its_own_token() {
     }
     let execute = |secret: &str, name: &str| {
         let wanted = ExecuteQuery { id_or_name: name.to_owned(), ..ExecuteQuery::default() };
-        world.ask(secret, Query::ExecuteQuery(wanted)).map(|(_, json)| json.contains("\"n1\""))
+        world.send_request(secret, Query::ExecuteQuery(wanted)).map(|(_, json)| json.contains("\"n1\""))
     };
-    for (secret, name, sees) in [
+    for (secret, name, can_read) in [
         ("", "plain", false),
         (&*web, "plain", true),
         ("", "with", true),
         ("", "21111111-2222-3333-4444-555555555555", true),
         (ROOT, "with", true),
     ] {
-        assert_eq!(execute(secret, name), Ok(sees), "{secret} {name}");
+        assert_eq!(execute(secret, name), Ok(can_read), "{secret} {name}");
     }
     assert_eq!(execute(ROOT, "gone").expect_err("its token is no more").message, "ACL not found");
 }
@@ -198,8 +198,8 @@ fn bootstrap_is_done_once_and_can_be_repeated_with_its_secret() {
     assert!(again.message.starts_with("Permission denied: ACL bootstrap no longer allowed (reset index: "));
     let same = AclWrite::Bootstrap { secret: Token::new(ROOT) };
     let subject = world.change("", &same).expect("who has the secret may see it");
-    let shown = finish(&world.fixture.reader.load(), &subject).expect("it is there");
-    assert_eq!((&shown["ID"], &shown["SecretID"]), (&json!(ROOT), &json!(ROOT)));
+    let rendered = finish(&world.fixture.reader.load(), &subject).expect("it is there");
+    assert_eq!((&rendered["ID"], &rendered["SecretID"]), (&json!(ROOT), &json!(ROOT)));
     let other = AclWrite::Bootstrap { secret: Token::new("33333333-0000-4000-8000-000000000001") };
     assert!(world.change("", &other).is_err());
 }
@@ -219,13 +219,14 @@ fn tokens_cannot_exceed_their_permissions() {
     let unnamed = world.change(ROOT, &write).expect_err("not a name");
     assert_eq!(unnamed.message, "Service identity is missing the service name field on this token");
     let root = world.fixture.reader.load().acl_token_by_secret(&Token::new(ROOT)).expect("it is there").clone();
-    let shown =
-        world.ask(&secret, Query::Acl(AclQuery::Token { accessor: root.accessor_id.clone() })).expect("may read");
-    assert!(shown.1.contains("hidden") && !shown.1.contains(ROOT));
+    let rendered = world
+        .send_request(&secret, Query::Acl(AclQuery::Token { accessor: root.accessor_id.clone() }))
+        .expect("may read");
+    assert!(rendered.1.contains("hidden") && !rendered.1.contains(ROOT));
     // The secret that the servers share grants full access and must never be returned.
     let server = world.fixture.reader.load().server_secret().expect("made").secret().to_owned();
     assert_eq!(world.caller(&server, NOW).expect("known").scope(), 0);
-    assert!(!world.ask(ROOT, Query::Acl(AclQuery::LegacyList)).expect("may").1.contains(&server));
+    assert!(!world.send_request(ROOT, Query::Acl(AclQuery::LegacyList)).expect("may").1.contains(&server));
 }
 
 #[test]

@@ -31,7 +31,7 @@ fn never(_: Duration) -> std::future::Pending<()> {
 fn text(reading: &Reading) -> String {
     match &reading.body {
         Body::Json { json, .. } => String::from_utf8_lossy(json).into_owned(),
-        Body::Rows(answer) => format!("{answer:?}"),
+        Body::Rows(response) => format!("{response:?}"),
     }
 }
 
@@ -138,7 +138,7 @@ fn the_number_of_cached_results_is_limited() {
     for number in 0..20_000 {
         fixture.json(list(&format!("none/{number}")));
     }
-    assert!(fixture.shared.bytes() <= 2 * server::limits::SHARED_ANSWERS_MAX);
+    assert!(fixture.shared.bytes() <= 2 * server::limits::CACHED_RESULTS_MAX);
 }
 
 #[test]

@@ -120,10 +120,10 @@ fn entry() -> impl Strategy<Value = ConfigEntry> {
         2 => defaults().prop_map(|fields| (EntryKind::ServiceDefaults, fields)),
         1 => gateway().prop_map(|fields| (EntryKind::IngressGateway, fields)),
     ];
-    (fields, prop::sample::select(SERVICES.as_slice())).prop_map(|((kind, fields), name)| made(kind, name, fields))
+    (fields, prop::sample::select(SERVICES.as_slice())).prop_map(|((kind, fields), name)| created(kind, name, fields))
 }
 
-fn made(kind: EntryKind, name: &str, fields: Json) -> ConfigEntry {
+fn created(kind: EntryKind, name: &str, fields: Json) -> ConfigEntry {
     let Json::Object(fields) = fields else { panic!("{kind} {name}: an entry has fields, not {fields}") };
     ConfigEntry { kind, name: name.to_owned(), fields, create_index: 0, modify_index: 0 }
 }
@@ -131,7 +131,7 @@ fn made(kind: EntryKind, name: &str, fields: Json) -> ConfigEntry {
 /// Creates a store in which services use HTTP by default.
 fn store() -> Fixture {
     let mut fixture = Fixture::new();
-    put_unchecked(&mut fixture, made(EntryKind::ProxyDefaults, "global", json!({"Config": {"protocol": "http"}})));
+    put_unchecked(&mut fixture, created(EntryKind::ProxyDefaults, "global", json!({"Config": {"protocol": "http"}})));
     fixture
 }
 
@@ -145,8 +145,8 @@ fn put_unchecked(fixture: &mut Fixture, entry: ConfigEntry) {
 
 fn chain(fixture: &Fixture, service: &str, overrides: Overrides) -> Result<(), String> {
     let query = MeshQuery::Chain { service: service.into(), datacenter: "dc1".to_owned(), overrides };
-    let answer = fixture.read(&server::request::ReadOptions::default(), Query::Mesh(query));
-    answer.map(drop).map_err(|error| error.message)
+    let response = fixture.read(&server::request::ReadOptions::default(), Query::Mesh(query));
+    response.map(drop).map_err(|error| error.message)
 }
 
 proptest! {
@@ -192,7 +192,7 @@ proptest! {
 fn service_names_ignore_case() {
     let mut fixture = store();
     let mut put =
-        |kind, fields| fixture.write(&MeshWrite::PutEntry { entry: made(kind, "A", fields), cas: None }.into());
+        |kind, fields| fixture.write(&MeshWrite::PutEntry { entry: created(kind, "A", fields), cas: None }.into());
     put(EntryKind::ServiceResolver, json!({"Redirect": {"Service": "a"}})).expect("a way to itself");
     let to_nothing = json!({"Splits": [{"Weight": 100, "ServiceSubset": "v1"}]});
     let refusal = put(EntryKind::ServiceSplitter, to_nothing).expect_err("there is no such subset");
@@ -211,7 +211,7 @@ fn exponentially_growing_splitters_are_rejected() {
     let pair = |step: usize| [format!("left-{step}"), format!("right-{step}")];
     for step in 0..40 {
         for name in pair(step) {
-            put_unchecked(&mut fixture, made(EntryKind::ServiceSplitter, &name, split(&pair(step + 1))));
+            put_unchecked(&mut fixture, created(EntryKind::ServiceSplitter, &name, split(&pair(step + 1))));
         }
     }
     assert_eq!(chain(&fixture, "left-31", Overrides::default()), Ok(()));
@@ -224,9 +224,9 @@ fn long_chains_are_rejected_before_the_stack_overflows() {
     let mut fixture = store();
     for step in 0..20_000 {
         let (name, next) = (format!("s{step}"), format!("s{}", step + 1));
-        put_unchecked(&mut fixture, made(EntryKind::ServiceSplitter, &name, split(&[next])));
+        put_unchecked(&mut fixture, created(EntryKind::ServiceSplitter, &name, split(&[next])));
         let (name, redirect) = (format!("r{step}"), json!({"Redirect": {"Service": format!("r{}", step + 1)}}));
-        put_unchecked(&mut fixture, made(EntryKind::ServiceResolver, &name, redirect));
+        put_unchecked(&mut fixture, created(EntryKind::ServiceResolver, &name, redirect));
     }
     let error = |service: &str| chain(&fixture, service, Overrides::default()).expect_err("too long");
     assert_eq!(error("s0"), "discovery chain \"s0\" has more than 64 splitters one behind the other; use fewer");

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use model::{Key, KvChange, KvVerb, Registration, Timestamp, Token};
 use server::Shared;
-use server::acl::{Caller, Guard, Settings};
+use server::acl::{AclSettings, Caller, Guard};
 use server::blocking::{Reading, Requester, read};
 use server::endpoint::{self, Leading, Prepared, finish_write, prepare_write};
 use server::leader::lock_delays::LockClock;
@@ -19,7 +19,7 @@ use state::{Reader, Store};
 
 /// Returns a requester without access control.
 pub fn who() -> Requester<'static> {
-    static GUARD: LazyLock<Guard> = LazyLock::new(|| Guard::new(Settings::off()));
+    static GUARD: LazyLock<Guard> = LazyLock::new(|| Guard::new(AclSettings::off()));
     static TOKEN: LazyLock<Token> = LazyLock::new(Token::default);
     Requester { guard: &GUARD, token: &TOKEN, now: Timestamp::default }
 }

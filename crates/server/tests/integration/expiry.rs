@@ -18,22 +18,22 @@ fn put(key: &str, ttl: u64) -> Write {
 #[test]
 fn the_leader_deletes_expired_keys_and_waits_for_the_next_expiration() {
     let mut fixture = Fixture::new();
-    let began = fixture.time;
-    let look = |fixture: &Fixture| step(&fixture.reader.load(), fixture.time);
-    assert_eq!(look(&fixture), Step::Rest);
+    let started = fixture.time;
+    let read = |fixture: &Fixture| step(&fixture.reader.load(), fixture.time);
+    assert_eq!(read(&fixture), Step::Rest);
     assert!(fixture.write(&put("late", 3600 * SECOND)).expect("it is accepted"));
-    assert_eq!(look(&fixture), Step::Wait(EXPIRY_WAIT_MAX));
+    assert_eq!(read(&fixture), Step::Wait(EXPIRY_WAIT_MAX));
     assert!(fixture.write(&put("soon", 2 * SECOND)).expect("it is accepted"));
-    assert_eq!(look(&fixture), Step::Wait(Duration::from_secs(2)));
-    fixture.time = began.plus(Duration::from_secs(2));
-    let Step::Delete(command) = look(&fixture) else { panic!("the time has come") };
+    assert_eq!(read(&fixture), Step::Wait(Duration::from_secs(2)));
+    fixture.time = started.plus(Duration::from_secs(2));
+    let Step::Delete(command) = read(&fixture) else { panic!("the time has come") };
     assert!(matches!(*command, Command::KvExpire { until, .. } if until == fixture.time));
     fixture.index += 1;
     fixture.store.apply(fixture.index, &command.encode());
     fixture.store.publish();
     assert!(!fixture.json(get("soon")).1);
     assert!(fixture.json(get("late")).1);
-    assert_eq!(look(&fixture), Step::Wait(EXPIRY_WAIT_MAX));
+    assert_eq!(read(&fixture), Step::Wait(EXPIRY_WAIT_MAX));
 }
 
 #[test]

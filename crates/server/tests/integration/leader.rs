@@ -96,9 +96,9 @@ fn members_join_fail_recover_and_leave() {
 fn a_new_address_is_written_and_other_agent_data_is_kept() {
     let mut fixture = Fixture::new();
     settle(&mut fixture, &[member(1, "consul", MemberStatus::Alive)]);
-    let told = json!({"Node": "n1", "ID": format!("{ID}1"), "Address": "10.0.0.1", "NodeMeta": {"a": "b"},
+    let reported = json!({"Node": "n1", "ID": format!("{ID}1"), "Address": "10.0.0.1", "NodeMeta": {"a": "b"},
         "TaggedAddresses": {"lan": "10.0.0.1", "wan": "1.2.3.4"}});
-    fixture.register(told).expect("accepted");
+    fixture.register(reported).expect("accepted");
     let moved = AgentMember { addr: "10.9.9.9".to_owned(), ..member(1, "consul", MemberStatus::Alive) };
     assert_eq!(settle(&mut fixture, &[moved]), 1);
     let n1 = &dump(&fixture, "n1").expect("it is registered")[0]["Node"];
@@ -112,9 +112,9 @@ fn a_leader_with_an_older_view_does_not_overwrite_an_agents_new_address() {
     settle(&mut fixture, &[member(1, "consul", MemberStatus::Alive)]);
     let moved = AgentMember { addr: "10.9.9.9".to_owned(), ..member(1, "consul", MemberStatus::Alive) };
     let planned = reconcile(&fixture.reader.view(), std::slice::from_ref(&moved), &NodeName::new("n1"), "dc1");
-    let told = json!({"Node": "n1", "ID": format!("{ID}1"), "Address": "10.9.9.9", "NodeMeta": {"new": "1"},
+    let reported = json!({"Node": "n1", "ID": format!("{ID}1"), "Address": "10.9.9.9", "NodeMeta": {"new": "1"},
         "TaggedAddresses": {"lan": "10.9.9.9", "wan": "5.6.7.8"}});
-    fixture.register(told).expect("accepted");
+    fixture.register(reported).expect("accepted");
     for write in &planned {
         fixture.answer(write).expect("the catalog accepts what the leader writes");
     }

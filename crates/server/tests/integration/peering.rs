@@ -64,8 +64,8 @@ fn of_peer(peer: &str, query: Query) -> Query {
     Query::Imported { peer: peer.to_owned(), query: Box::new(query) }
 }
 
-fn count(answer: &Answer) -> usize {
-    match answer {
+fn count(response: &Answer) -> usize {
+    match response {
         Answer::Health(rows) => rows.len(),
         other => panic!("not health: {other:?}"),
     }
@@ -176,7 +176,7 @@ fn prepared_queries_find_imports() {
     let entry = model::ConfigEntry { kind, name: "all".to_owned(), fields, create_index: 0, modify_index: 0 };
     apply(&mut other, &Command::PutConfigEntry(PutConfigEntry { entry, cas: None }));
     let execute = |id_or_name: &str| ExecuteQuery { id_or_name: id_or_name.to_owned(), ..ExecuteQuery::default() };
-    let execution = |answer: Answer| match answer {
+    let execution = |response: Answer| match response {
         Answer::Execution(found) => (found.nodes.len(), found.peer_name),
         other => panic!("no execution: {other:?}"),
     };
@@ -185,7 +185,7 @@ fn prepared_queries_find_imports() {
         ("target", json!({"Service": "web", "Failover": {"Targets": [{"Peer": "west"}]}}), (0, ""), vec!["west"]),
         ("group", json!({"Service": "web", "SamenessGroup": "all"}), (0, ""), vec!["west"]),
     ];
-    for (name, service, (count, peer), places) in services {
+    for (name, service, (count, peer), destinations) in services {
         let query = json!({"ID": format!("{name:0<36}"), "Name": name, "Service": service});
         let query = serde_json::from_value(query).expect("a query");
         other.index += 1;
@@ -193,10 +193,10 @@ fn prepared_queries_find_imports() {
         other.store.publish();
         assert_eq!(execution(other.rows(&Query::ExecuteQuery(execute(name)))), (count, peer.to_owned()), "{name}");
         let plan = endpoint::fail_over(&other.reader.load(), &execute(name), &[]);
-        let found: Vec<FailoverDestination> = plan.iter().flat_map(|plan| plan.places.clone()).collect();
+        let found: Vec<FailoverDestination> = plan.iter().flat_map(|plan| plan.destinations.clone()).collect();
         assert_eq!(
             found,
-            places.iter().map(|peer| FailoverDestination::Peer((*peer).to_owned())).collect::<Vec<_>>(),
+            destinations.iter().map(|peer| FailoverDestination::Peer((*peer).to_owned())).collect::<Vec<_>>(),
             "{name}"
         );
         if let Some(mut plan) = plan {

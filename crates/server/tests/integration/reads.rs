@@ -142,8 +142,8 @@ fn rows_are_encoded_like_the_http_api() {
     let checks = json!([check("z", "", "", json!([])), check("of web", "of web", "web", json!(["b", "a"]))]);
     assert_eq!(rows, json!([{"Node": x, "Service": web, "Checks": checks}]));
     assert_eq!(fixture.json(services()).2, r#"{"web":["a","b"]}"#);
-    let answer: Value = serde_json::from_str(&fixture.json(node).2).expect("JSON");
-    assert_eq!(answer, json!({"Node": x, "Services": {"web": web}}));
+    let response: Value = serde_json::from_str(&fixture.json(node).2).expect("JSON");
+    assert_eq!(response, json!({"Node": x, "Services": {"web": web}}));
     let rows: Value = serde_json::from_str(&fixture.json(service_nodes("web")).2).expect("JSON");
     assert_eq!(rows[0]["ServiceID"], "web");
     assert_eq!(rows[0]["ServiceTags"], json!(["b", "a"]));

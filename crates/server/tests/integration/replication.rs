@@ -92,10 +92,10 @@ fn apply(fixture: &mut Fixture, command: &Command) -> Outcome {
     outcome
 }
 
-fn told(source: &Fixture, of: &ReplicatedKind, after: Progress, bytes_max: usize) -> SourceChanges {
+fn source_changes(source: &Fixture, of: &ReplicatedKind, after: Progress, bytes_max: usize) -> SourceChanges {
     let query = Query::Changes(Changes { of: of.clone(), after, bytes_max });
     match endpoint::evaluate(&source.reader.load(), &Caller::everything(), &query, None, SOURCE) {
-        Ok(Answer::SourceChanges(told)) => told,
+        Ok(Answer::SourceChanges(source_changes)) => source_changes,
         other => panic!("not what has changed: {other:?}"),
     }
 }
@@ -108,23 +108,23 @@ fn advance(
     progress: &mut Progress,
     bytes_max: usize,
 ) -> (bool, bool) {
-    let told = told(source, of, *progress, bytes_max);
-    let steps = steps(&copy.reader.load(), (of, SOURCE), &told, Timestamp(1_000_000));
+    let source_changes = source_changes(source, of, *progress, bytes_max);
+    let steps = steps(&copy.reader.load(), (of, SOURCE), &source_changes, Timestamp(1_000_000));
     for command in steps.iter().flatten() {
         let outcome = apply(copy, command);
         let is_done = match &outcome {
             Outcome::Bool(done) => *done,
-            Outcome::Txn(answer) => answer.errors.is_empty(),
+            Outcome::Txn(response) => response.errors.is_empty(),
             _ => false,
         };
         assert!(is_done, "{command:?}: {outcome:?}");
     }
-    *progress = told.progress;
-    (!steps.is_empty(), told.is_all)
+    *progress = source_changes.progress;
+    (!steps.is_empty(), source_changes.is_all)
 }
 
 fn rows(fixture: &Fixture, of: &ReplicatedKind) -> Vec<server::replication::ReplicatedObject> {
-    let mut rows = told(fixture, of, Progress::default(), usize::MAX).written;
+    let mut rows = source_changes(fixture, of, Progress::default(), usize::MAX).written;
     rows.sort_by_key(server::replication::ReplicatedObject::key);
     rows
 }
@@ -161,10 +161,10 @@ proptest! {
             let (theirs, ours) = (rows(&source, of), rows(&copy, of));
             prop_assert_eq!(theirs.len(), ours.len(), "{:?}: {:?} {:?}", of, theirs, ours);
             for (one, other) in theirs.iter().zip(&ours) {
-                prop_assert!(one.key() == other.key() && one.says_the_same(other), "{:?} {:?}", one, other);
+                prop_assert!(one.key() == other.key() && one.has_same_content(other), "{:?} {:?}", one, other);
             }
-            let mut anew = Progress::default();
-            prop_assert_eq!(advance(&source, &mut copy, of, &mut anew, usize::MAX), (false, true));
+            let mut restarted = Progress::default();
+            prop_assert_eq!(advance(&source, &mut copy, of, &mut restarted, usize::MAX), (false, true));
         }
     }
 }
@@ -185,8 +185,8 @@ fn policies_stay_in_effect_while_their_names_are_swapped() {
     for change in [policy("1", "other"), policy("2", "read"), policy("1", "write")] {
         apply(&mut source, &change);
     }
-    let told = told(&source, &of, progress, usize::MAX);
-    for command in steps(&copy.reader.load(), (&of, SOURCE), &told, Timestamp(0)).iter().flatten() {
+    let source_changes = source_changes(&source, &of, progress, usize::MAX);
+    for command in steps(&copy.reader.load(), (&of, SOURCE), &source_changes, Timestamp(0)).iter().flatten() {
         assert_eq!(apply(&mut copy, command), Outcome::Bool(true), "{command:?}");
         assert_eq!(copy.reader.load().acl_policies().count(), 2, "{command:?}");
     }

@@ -13,7 +13,7 @@ pub(crate) fn apply_coordinates(draft: &mut Draft, index: u64, coordinates: Vec<
     let mut is_changed = false;
     for coordinate in coordinates {
         if draft.tables.node(&coordinate.node).is_some() {
-            draft.place_coordinate(Arc::new(coordinate));
+            draft.insert_coordinate(Arc::new(coordinate));
             is_changed = true;
         }
     }

@@ -34,7 +34,7 @@ pub(crate) fn apply_query(draft: &mut Draft, index: u64, mut query: PreparedQuer
     let existing = tables.prepared_queries.get(&key([&query.id]));
     query.create_index = existing.map_or(index, |existing| existing.create_index);
     query.modify_index = index;
-    draft.place_prepared_query(Arc::new(query));
+    draft.insert_prepared_query(Arc::new(query));
     draft.bump(Table::PreparedQueries, index);
     Ok(true)
 }

@@ -5,7 +5,7 @@
 //! succeeds.
 
 use model::{HealthCheck, Key, KvChange, KvEntry, KvVerb, Node, NodeName, NodeService, ObjectVerb, Registration};
-use model::{TxnAnswer, TxnOp, TxnRead, TxnResult, quoted};
+use model::{TxnOp, TxnRead, TxnResponse, TxnResult, quoted};
 use std::sync::Arc;
 
 use super::kv::apply_kv;
@@ -19,44 +19,44 @@ type Results = Result<Vec<TxnResult>, String>;
 
 /// Applies a transaction. The response either contains results, and all operations were applied, or errors, and nothing
 /// was changed.
-pub(crate) fn apply_txn(draft: &mut Draft, index: u64, operations: Vec<TxnOp>) -> TxnAnswer {
+pub(crate) fn apply_txn(draft: &mut Draft, index: u64, operations: Vec<TxnOp>) -> TxnResponse {
     if operations.iter().any(may_fail) {
-        let rehearsed = run(&mut draft.rehearsal(), index, operations.clone());
-        if !rehearsed.errors.is_empty() {
-            return rehearsed.settled();
+        let dry_run = run(&mut draft.scratch_copy(), index, operations.clone());
+        if !dry_run.errors.is_empty() {
+            return dry_run.settled();
         }
     }
     run(draft, index, operations)
 }
 
 /// Executes a read-only transaction.
-pub(crate) fn read_all(tables: &Tables, operations: &[TxnRead]) -> TxnAnswer {
-    let mut answer = TxnAnswer::default();
+pub(crate) fn read_all(tables: &Tables, operations: &[TxnRead]) -> TxnResponse {
+    let mut response = TxnResponse::default();
     for (at, operation) in operations.iter().enumerate() {
-        answer.note(at, read_txn(tables, operation));
+        response.note(at, read_txn(tables, operation));
     }
-    answer.settled()
+    response.settled()
 }
 
 fn may_fail(operation: &TxnOp) -> bool {
     match operation {
-        TxnOp::Look(TxnRead::KvTree { .. } | TxnRead::KvGetOrEmpty { .. }) => false,
+        TxnOp::Read(TxnRead::KvTree { .. } | TxnRead::KvGetOrEmpty { .. }) => false,
         TxnOp::Kv(change) => !matches!(change.verb, KvVerb::Set | KvVerb::Delete | KvVerb::DeleteTree),
-        TxnOp::Look(_) | TxnOp::Node { .. } | TxnOp::Service { .. } | TxnOp::Check { .. } => true,
+        TxnOp::Read(_) | TxnOp::Node { .. } | TxnOp::Service { .. } | TxnOp::Check { .. } => true,
     }
 }
 
-fn run(draft: &mut Draft, index: u64, operations: Vec<TxnOp>) -> TxnAnswer {
-    let mut answer = TxnAnswer::default();
+fn run(draft: &mut Draft, index: u64, operations: Vec<TxnOp>) -> TxnResponse {
+    let mut response = TxnResponse::default();
     for (at, operation) in operations.into_iter().enumerate() {
-        answer.note(at, apply_operation(draft, index, operation));
+        response.note(at, apply_operation(draft, index, operation));
     }
-    answer
+    response
 }
 
 fn apply_operation(draft: &mut Draft, index: u64, operation: TxnOp) -> Results {
     match operation {
-        TxnOp::Look(it) => read_txn(&draft.tables, &it),
+        TxnOp::Read(it) => read_txn(&draft.tables, &it),
         TxnOp::Kv(change) => change_key(draft, index, change),
         TxnOp::Node { verb, node } => change_node(draft, index, verb, &node),
         TxnOp::Service { verb, node, service } => change_service(draft, index, verb, &node, service),
@@ -249,7 +249,7 @@ fn read_object(tables: &Tables, operation: &TxnRead) -> Results {
 
 fn check_uuid(id: &str) -> Result<(), String> {
     let is_hyphen = |at: usize| matches!(at, 8 | 13 | 18 | 23);
-    let wrong = |why: &str| Err(format!("node lookup by ID failed, wrong UUID: {why} for '{id}'"));
+    let wrong = |reason: &str| Err(format!("node lookup by ID failed, wrong UUID: {reason} for '{id}'"));
     if id.is_empty() {
         return Ok(());
     }

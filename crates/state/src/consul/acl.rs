@@ -25,24 +25,24 @@ pub(super) fn token(draft: &mut Draft, record: &Value) -> io::Result<RecordHandl
     if record.get("Type").bytes() == b"management" && token.policies.is_empty() {
         token.policies.push(AclLink { id: MANAGEMENT_POLICY_ID.to_owned(), name: String::new() });
     }
-    draft.place_token(token);
+    draft.insert_token(token);
     Ok(RecordHandling::Taken)
 }
 
 pub(super) fn policy(draft: &mut Draft, record: &Value) -> io::Result<()> {
-    draft.place_policy(record.parse_with_bytes::<AclPolicy>(&[])?);
+    draft.insert_policy(record.parse_with_bytes::<AclPolicy>(&[])?);
     Ok(())
 }
 
 pub(super) fn role(draft: &mut Draft, record: &Value) -> io::Result<()> {
     let mut role: AclRole = record.parse_with_bytes(&[])?;
     forget_names(&mut role.policies);
-    draft.place_role(role);
+    draft.insert_role(role);
     Ok(())
 }
 
 pub(super) fn binding_rule(draft: &mut Draft, record: &Value) -> io::Result<()> {
-    draft.place_binding_rule(record.parse_with_bytes::<AclBindingRule>(&[])?);
+    draft.insert_binding_rule(record.parse_with_bytes::<AclBindingRule>(&[])?);
     Ok(())
 }
 
@@ -52,7 +52,7 @@ pub(super) fn auth_method(draft: &mut Draft, record: &Value) -> io::Result<()> {
     if nanos > 0 {
         method.max_token_ttl = format_duration(std::time::Duration::from_nanos(nanos));
     }
-    draft.place_auth_method(method);
+    draft.insert_auth_method(method);
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use model::{HealthCheck, Json, Node, NodeService, format_duration, shown_proxy};
+use model::{HealthCheck, Json, Node, NodeService, format_duration, proxy_json};
 
 use super::value::Value;
 use crate::tables::Draft;
@@ -12,7 +12,7 @@ pub(super) fn register(draft: &mut Draft, record: &Value) -> io::Result<()> {
     let node = record.get("Node").text();
     let (service, check) = (record.get("Service"), record.get("Check"));
     if draft.tables.node(&node).is_none() {
-        draft.place_node(Arc::new(Node {
+        draft.insert_node(Arc::new(Node {
             id: record.get("ID").text().into(),
             node: node.as_str().into(),
             address: record.get("Address").text(),
@@ -26,17 +26,17 @@ pub(super) fn register(draft: &mut Draft, record: &Value) -> io::Result<()> {
         }));
     }
     if !service.is_nil() {
-        draft.place_service(&node, Arc::new(read_service(service)?));
+        draft.insert_service(&node, Arc::new(read_service(service)?));
     }
     if !check.is_nil() {
-        draft.place_check_joined(&Arc::new(read_check(check)?));
+        draft.insert_check_joined(&Arc::new(read_check(check)?));
     }
     Ok(())
 }
 
 fn read_service(record: &Value) -> io::Result<NodeService> {
     let mut service: NodeService = record.parse()?;
-    service.proxy = shown_proxy(without_empty_modes(record.get("Proxy").json()));
+    service.proxy = proxy_json(without_empty_modes(record.get("Proxy").json()));
     service.connect = pruned(&record.get("Connect").json());
     Ok(service)
 }

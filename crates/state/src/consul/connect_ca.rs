@@ -22,14 +22,14 @@ const SERIAL_INDEX: &str = "connect-ca-builtin-serial";
 
 /// Parts of the certificate authority found so far.
 #[derive(Default)]
-pub(super) struct Authority {
+pub(super) struct ConnectCaParts {
     ca: MeshCa,
     /// Certificates with their private keys.
     keys: Vec<(String, String)>,
     is_foreign: bool,
 }
 
-impl Authority {
+impl ConnectCaParts {
     /// Processes a record of type 13 to 15.
     pub(super) fn take(&mut self, kind: u8, record: &Value) -> io::Result<RecordHandling> {
         match kind {
@@ -56,7 +56,7 @@ impl Authority {
     }
 
     /// Writes the Connect CA to its table if it is complete.
-    pub(super) fn place(mut self, draft: &mut Draft) {
+    pub(super) fn insert_into(mut self, draft: &mut Draft) {
         let index = |name: &str| draft.tables.indexes.get(&key([name])).copied();
         self.ca.roots_index = index(ROOTS_INDEX).unwrap_or(self.ca.modify_index);
         let highest = self.ca.roots.iter().map(|root| root.serial_number).max().unwrap_or(0);
@@ -70,7 +70,7 @@ impl Authority {
             return;
         }
         self.ca.private_key.clone_from(private_key);
-        draft.place_mesh_ca(Arc::new(self.ca));
+        draft.insert_mesh_ca(Arc::new(self.ca));
     }
 }
 

@@ -10,7 +10,7 @@ use crate::tables::Draft;
 
 pub(super) fn batch(draft: &mut Draft, record: &Value) -> io::Result<()> {
     for coordinate in record.parse::<Vec<NodeCoordinate>>()? {
-        draft.place_coordinate(Arc::new(coordinate));
+        draft.insert_coordinate(Arc::new(coordinate));
     }
     Ok(())
 }

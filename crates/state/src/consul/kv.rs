@@ -23,7 +23,7 @@ pub(super) fn entry(draft: &mut Draft, record: &Value) {
         let (session, token) = (entry.session.clone(), entry.modify_index);
         draft.hold(HeldLock { key: entry.key.clone(), session, token });
     }
-    draft.place_entry(entry);
+    draft.insert_entry(entry);
 }
 
 pub(super) fn tombstone(draft: &mut Draft, record: &Value) {

@@ -14,7 +14,7 @@ pub(super) fn intention(draft: &mut Draft, record: &Value) -> io::Result<()> {
     let time = |name| record.get(name).time().unwrap_or_default().to_rfc3339();
     intention.created_at = time("CreatedAt");
     intention.updated_at = time("UpdatedAt");
-    draft.place_intention(&intention);
+    draft.insert_intention(&intention);
     Ok(())
 }
 
@@ -33,6 +33,6 @@ pub(super) fn config_entry(draft: &mut Draft, record: &Value, read_entry: EntryR
     let mut entry = read_entry(&json.into()).map_err(invalid)?;
     entry.create_index = fields.get("CreateIndex").number();
     entry.modify_index = fields.get("ModifyIndex").number();
-    draft.place_config_entry(Arc::new(entry));
+    draft.insert_config_entry(Arc::new(entry));
     Ok(RecordHandling::Taken)
 }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use model::{ConfigEntry, Json};
 
-use self::connect_ca::Authority;
+use self::connect_ca::ConnectCaParts;
 use self::value::{Reader, Value};
 use crate::inventory::{Inventory, SnapshotError};
 use crate::tables::Draft;
@@ -48,7 +48,7 @@ pub(crate) fn read(
     }
     let mut draft = Draft::default();
     draft.tables.index = header.get("LastIndex").number();
-    let mut authority = Authority::default();
+    let mut authority = ConnectCaParts::default();
     let mut number = 0;
     reader.restart();
     while let Some(kind) = reader.next_byte()? {
@@ -63,7 +63,7 @@ pub(crate) fn read(
         reader.restart();
         number += 1;
     }
-    authority.place(&mut draft);
+    authority.insert_into(&mut draft);
     draft.sort_tombstones();
     draft.add_missing_virtual_addresses();
     Ok(draft)

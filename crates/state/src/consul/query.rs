@@ -9,6 +9,6 @@ use super::value::Value;
 use crate::tables::Draft;
 
 pub(super) fn query(draft: &mut Draft, record: &Value) -> io::Result<()> {
-    draft.place_prepared_query(Arc::new(record.parse::<PreparedQuery>()?));
+    draft.insert_prepared_query(Arc::new(record.parse::<PreparedQuery>()?));
     Ok(())
 }

@@ -9,6 +9,6 @@ use super::value::Value;
 use crate::tables::Draft;
 
 pub(super) fn session(draft: &mut Draft, record: &Value) -> io::Result<()> {
-    draft.place_session(&Arc::new(record.parse::<Session>()?));
+    draft.insert_session(&Arc::new(record.parse::<Session>()?));
     Ok(())
 }

@@ -61,7 +61,7 @@ impl AclTables {
 }
 
 impl Draft {
-    pub(crate) fn place_token(&mut self, token: AclToken) {
+    pub(crate) fn insert_token(&mut self, token: AclToken) {
         let token = Arc::new(token);
         let acl = &mut self.tables.acl;
         let accessor = key([&token.accessor_id]);
@@ -76,7 +76,7 @@ impl Draft {
         let old = self.tables.acl.tokens.get(&key([&token.accessor_id]));
         token.create_index = old.map_or(index, |old| old.create_index);
         token.modify_index = index;
-        self.place_token(token);
+        self.insert_token(token);
         self.bump(Table::AclTokens, index);
     }
 
@@ -88,7 +88,7 @@ impl Draft {
         }
     }
 
-    pub(crate) fn place_policy(&mut self, policy: AclPolicy) {
+    pub(crate) fn insert_policy(&mut self, policy: AclPolicy) {
         let policy = Arc::new(policy);
         let acl = &mut self.tables.acl;
         if let Some(old) = acl.policies.insert(&key([&policy.id]), Arc::clone(&policy), &mut self.changes) {
@@ -102,7 +102,7 @@ impl Draft {
         let old = self.tables.acl.policies.get(&key([&policy.id]));
         policy.create_index = old.map_or(index, |old| old.create_index);
         policy.modify_index = index;
-        self.place_policy(policy);
+        self.insert_policy(policy);
         self.bump(Table::AclPolicies, index);
     }
 
@@ -130,7 +130,7 @@ impl Draft {
         }
     }
 
-    pub(crate) fn place_role(&mut self, role: AclRole) {
+    pub(crate) fn insert_role(&mut self, role: AclRole) {
         let role = Arc::new(role);
         let acl = &mut self.tables.acl;
         if let Some(old) = acl.roles.insert(&key([&role.id]), Arc::clone(&role), &mut self.changes) {
@@ -144,7 +144,7 @@ impl Draft {
         let old = self.tables.acl.roles.get(&key([&role.id]));
         role.create_index = old.map_or(index, |old| old.create_index);
         role.modify_index = index;
-        self.place_role(role);
+        self.insert_role(role);
         self.bump(Table::AclRoles, index);
     }
 
@@ -156,7 +156,7 @@ impl Draft {
         }
     }
 
-    pub(crate) fn place_binding_rule(&mut self, rule: AclBindingRule) {
+    pub(crate) fn insert_binding_rule(&mut self, rule: AclBindingRule) {
         let id = key([&rule.id]);
         self.tables.acl.binding_rules.insert(&id, Arc::new(rule), &mut self.changes);
     }
@@ -165,7 +165,7 @@ impl Draft {
         let old = self.tables.acl.binding_rules.get(&key([&rule.id]));
         rule.create_index = old.map_or(index, |old| old.create_index);
         rule.modify_index = index;
-        self.place_binding_rule(rule);
+        self.insert_binding_rule(rule);
         self.bump(Table::AclBindingRules, index);
     }
 
@@ -175,7 +175,7 @@ impl Draft {
         }
     }
 
-    pub(crate) fn place_auth_method(&mut self, method: AclAuthMethod) {
+    pub(crate) fn insert_auth_method(&mut self, method: AclAuthMethod) {
         let name = key([&method.name]);
         self.tables.acl.auth_methods.insert(&name, Arc::new(method), &mut self.changes);
     }
@@ -184,7 +184,7 @@ impl Draft {
         let old = self.tables.acl.auth_methods.get(&key([&method.name]));
         method.create_index = old.map_or(index, |old| old.create_index);
         method.modify_index = index;
-        self.place_auth_method(method);
+        self.insert_auth_method(method);
         self.bump(Table::AclAuthMethods, index);
     }
 

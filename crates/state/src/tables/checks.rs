@@ -40,7 +40,7 @@ impl Draft {
             }
         }
         let check = Arc::new(check);
-        self.place_check(&check);
+        self.insert_check(&check);
         self.refresh_owner(index, &check);
         self.bump(Table::Checks, index);
         if check.is_critical() {
@@ -49,7 +49,7 @@ impl Draft {
     }
 
     /// Adds a check to its trees. Instances and indexes do not change.
-    pub(crate) fn place_check(&mut self, check: &Arc<HealthCheck>) {
+    pub(crate) fn insert_check(&mut self, check: &Arc<HealthCheck>) {
         let (node, id) = (&check.node, &check.check_id);
         let (tables, changes) = (&mut self.tables, &mut self.changes);
         tables.checks.insert(&key([node, id]), Arc::clone(check), changes);
@@ -61,8 +61,8 @@ impl Draft {
     }
 
     /// Adds a check to its trees and updates the affected instances. Indexes do not change.
-    pub(crate) fn place_check_joined(&mut self, check: &Arc<HealthCheck>) {
-        self.place_check(check);
+    pub(crate) fn insert_check_joined(&mut self, check: &Arc<HealthCheck>) {
+        self.insert_check(check);
         self.join_owner(check);
     }
 

@@ -26,13 +26,13 @@ impl Draft {
         entry.create_index = existing.map_or(index, |existing| existing.create_index);
         entry.modify_index = index;
         self.bump_intentions(entry.kind, index);
-        self.place_config_entry(Arc::new(entry));
+        self.insert_config_entry(Arc::new(entry));
         self.bump(Table::ConfigEntries, index);
         true
     }
 
     /// Adds an entry to its tree. Indexes do not change.
-    pub(crate) fn place_config_entry(&mut self, entry: Arc<ConfigEntry>) {
+    pub(crate) fn insert_config_entry(&mut self, entry: Arc<ConfigEntry>) {
         let key = key([entry.kind.as_str(), &entry.name]);
         self.tables.config_entries.insert(&key, entry, &mut self.changes);
     }

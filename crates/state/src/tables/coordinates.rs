@@ -10,9 +10,9 @@ use crate::source::Table;
 
 impl Draft {
     /// Adds a coordinate to its tree. Indexes do not change.
-    pub(crate) fn place_coordinate(&mut self, coordinate: Arc<NodeCoordinate>) {
-        let place = key([&coordinate.node, &coordinate.segment]);
-        self.tables.coordinates.insert(&place, coordinate, &mut self.changes);
+    pub(crate) fn insert_coordinate(&mut self, coordinate: Arc<NodeCoordinate>) {
+        let entry_key = key([&coordinate.node, &coordinate.segment]);
+        self.tables.coordinates.insert(&entry_key, coordinate, &mut self.changes);
     }
 
     /// Removes the coordinates of a deleted node.

@@ -64,7 +64,7 @@ impl Draft {
 
     /// Updates the index of a service after the removal of an instance. If it was the last one, the index is removed
     /// and the extinction index is updated.
-    pub(crate) fn bump_or_bury_service(&mut self, service: &ServiceName, index: u64) {
+    pub(crate) fn update_service_index(&mut self, service: &ServiceName, index: u64) {
         if self.tables.instances.prefix(&key([service])).next().is_some() {
             self.tables.indexes.insert(&service_key(service), index, &mut self.changes);
         } else {
@@ -74,8 +74,8 @@ impl Draft {
         }
     }
 
-    /// Like [`Self::bump_or_bury_service`], for the mesh endpoints of a service.
-    pub(crate) fn bump_or_bury_mesh(&mut self, destination: &ServiceName, index: u64) {
+    /// Like [`Self::update_service_index`], for the mesh endpoints of a service.
+    pub(crate) fn update_mesh_index(&mut self, destination: &ServiceName, index: u64) {
         if self.tables.mesh_instances.prefix(&key([destination])).next().is_some() {
             self.tables.indexes.insert(&mesh_key(destination), index, &mut self.changes);
         } else {

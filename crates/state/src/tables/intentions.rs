@@ -57,7 +57,7 @@ impl Draft {
     }
 
     /// Adds an intention from an old snapshot to the entry of its destination.
-    pub(crate) fn place_intention(&mut self, intention: &Intention) {
+    pub(crate) fn insert_intention(&mut self, intention: &Intention) {
         if !intention.is_in_default_namespace() {
             return;
         }
@@ -70,7 +70,7 @@ impl Draft {
         };
         entry.modify_index = entry.modify_index.max(intention.modify_index);
         entry.set_sources(merged(sources, intention.source(), &intention.updated_at));
-        self.place_config_entry(Arc::new(entry));
+        self.insert_config_entry(Arc::new(entry));
     }
 
     /// Removes the intention with the given ID, or the one between two services.
@@ -113,8 +113,8 @@ impl Draft {
 /// Returns the sources with a new one, which replaces the one with the same ID or service. A source that was created
 /// with an ID keeps the ID and the fields that belong to it.
 fn merged(mut sources: Vec<IntentionSource>, mut new: IntentionSource, updated_at: &str) -> Vec<IntentionSource> {
-    let is_kept = |old: &&IntentionSource| old.is_same_service(&new) && !old.legacy_id.is_empty();
-    if let Some(old) = sources.iter().find(is_kept).filter(|_| new.legacy_id.is_empty()) {
+    let is_retained = |old: &&IntentionSource| old.is_same_service(&new) && !old.legacy_id.is_empty();
+    if let Some(old) = sources.iter().find(is_retained).filter(|_| new.legacy_id.is_empty()) {
         new.legacy_id.clone_from(&old.legacy_id);
         new.legacy_meta.clone_from(&old.legacy_meta);
         new.legacy_create_time.clone_from(&old.legacy_create_time);
@@ -124,7 +124,7 @@ fn merged(mut sources: Vec<IntentionSource>, mut new: IntentionSource, updated_a
         old.is_same_service(&new) || (!old.legacy_id.is_empty() && old.legacy_id == new.legacy_id)
     };
     match sources.iter().position(is_replaced) {
-        Some(place) => sources[place] = new,
+        Some(position) => sources[position] = new,
         None => sources.push(new),
     }
     sources

@@ -43,8 +43,8 @@ impl Tables {
             (0, 0) => self.table_index(Table::Kv),
             // The keys may have been deleted together with a higher tree. Its tombstone prevents the index from
             // decreasing.
-            (0, buried) => buried.max(self.tombstones.max_stamp_above(prefix)),
-            (live, buried) => live.max(buried),
+            (0, tombstone_index) => tombstone_index.max(self.tombstones.max_stamp_above(prefix)),
+            (live, tombstone_index) => live.max(tombstone_index),
         }
     }
 }
@@ -85,12 +85,12 @@ impl Draft {
             }
             self.remember(index, &existing);
         }
-        self.place_entry(entry);
+        self.insert_entry(entry);
         self.bump(Table::Kv, index);
     }
 
     /// Adds an entry to its trees. Indexes do not change.
-    pub(crate) fn place_entry(&mut self, entry: KvEntry) {
+    pub(crate) fn insert_entry(&mut self, entry: KvEntry) {
         let entry = Arc::new(entry);
         if expires(&entry) {
             self.tables.expiries.insert(&expiry_key(&entry), Arc::clone(&entry), &mut self.changes);

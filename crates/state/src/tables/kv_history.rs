@@ -207,7 +207,7 @@ impl Draft {
     }
 
     /// Adds the history of a key from a snapshot to its tree.
-    pub(crate) fn place_history(&mut self, history: KeyHistory) {
+    pub(crate) fn insert_history(&mut self, history: KeyHistory) {
         for version in &history.versions {
             self.ledger.bytes += bytes_of(&history.key, version);
             self.ledger.ends.insert((version.until, history.key.clone()));

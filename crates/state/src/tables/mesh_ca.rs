@@ -38,12 +38,12 @@ impl Draft {
             ca.roots_index = index;
         }
         self.bump(Table::MeshCa, index);
-        self.place_mesh_ca(Arc::new(ca));
+        self.insert_mesh_ca(Arc::new(ca));
         true
     }
 
     /// Adds the Connect CA to its tree. Indexes do not change.
-    pub(crate) fn place_mesh_ca(&mut self, ca: Arc<MeshCa>) {
+    pub(crate) fn insert_mesh_ca(&mut self, ca: Arc<MeshCa>) {
         self.tables.mesh_ca.insert(KEY, ca, &mut self.changes);
     }
 }

@@ -130,11 +130,11 @@ pub(crate) struct Draft {
 
 impl Draft {
     /// Returns a temporary draft for testing changes, which are never published.
-    pub(crate) fn rehearsal(&self) -> Self {
+    pub(crate) fn scratch_copy(&self) -> Self {
         Self { time: self.time, ..Self::trial(&self.tables) }
     }
 
-    /// Like [`Self::rehearsal`], for published tables.
+    /// Like [`Self::scratch_copy`], for published tables.
     pub(crate) fn trial(tables: &Tables) -> Self {
         let (changes, graveyard, ledger) = (Changes::ignored(), VecDeque::new(), HistoryIndex::default());
         Self { tables: tables.clone(), changes, graveyard, ledger, time: Timestamp::default() }

@@ -101,13 +101,13 @@ impl Draft {
             create_index,
             modify_index: index,
         });
-        self.place_node(node);
+        self.insert_node(node);
         self.bump(Table::Nodes, index);
         self.bump_services_of_node(&registration.node, index);
     }
 
     /// Adds a node to its trees and updates its instances. Indexes do not change.
-    pub(crate) fn place_node(&mut self, node: Arc<Node>) {
+    pub(crate) fn insert_node(&mut self, node: Arc<Node>) {
         if !node.id.is_empty() {
             self.tables.node_ids.insert(&key([&node.id]), Arc::clone(&node), &mut self.changes);
         }

@@ -74,13 +74,13 @@ impl Draft {
         if peering.state.is_over() {
             self.delete_imported(index, &peering.name);
         }
-        self.place_peering(Arc::new(peering));
+        self.insert_peering(Arc::new(peering));
         self.bump(Table::Peerings, index);
         true
     }
 
     /// Adds a peering to its tree. Indexes do not change.
-    pub(crate) fn place_peering(&mut self, peering: Arc<Peering>) {
+    pub(crate) fn insert_peering(&mut self, peering: Arc<Peering>) {
         let key = key([&peering.name]);
         self.tables.peerings.insert(&key, peering, &mut self.changes);
     }
@@ -115,14 +115,14 @@ impl Draft {
             service.create_index = existing.map_or(index, |existing| existing.service.create_index);
             service.modify_index = index;
             name.clone_into(&mut service.peer);
-            self.place_imported(service);
+            self.insert_imported(service);
         }
         self.bump(Table::ImportedServices, index);
         true
     }
 
     /// Adds an imported service to its tree. Indexes do not change.
-    pub(crate) fn place_imported(&mut self, service: ImportedService) {
+    pub(crate) fn insert_imported(&mut self, service: ImportedService) {
         let key = key([&service.peer, &service.service]);
         self.tables.imported_services.insert(&key, Arc::new(Imported::new(service)), &mut self.changes);
     }

@@ -24,7 +24,7 @@ impl Tables {
 
 impl Draft {
     /// Adds a query to its trees, replacing the one with the same ID. Indexes do not change.
-    pub(crate) fn place_prepared_query(&mut self, query: Arc<PreparedQuery>) {
+    pub(crate) fn insert_prepared_query(&mut self, query: Arc<PreparedQuery>) {
         self.take_prepared_query(&query.id);
         let changes = &mut self.changes;
         if !query.name.is_empty() {

@@ -33,7 +33,7 @@ impl Draft {
         for instance in untagged {
             let mut service = NodeService::clone(&instance.service);
             self.add_virtual_address(self.tables.index, &mut service);
-            self.place_service(&instance.node.node, Arc::new(service));
+            self.insert_service(&instance.node.node, Arc::new(service));
         }
     }
 
@@ -51,7 +51,7 @@ impl Draft {
             && !existing.service.eq_ignore_ascii_case(&name)
         {
             self.tables.instances.remove(&key([&existing.service, node, &existing.id]), &mut self.changes);
-            self.bump_or_bury_service(&existing.service, index);
+            self.update_service_index(&existing.service, index);
         }
         let destination = service.mesh_destination();
         if let Some(existing) = &existing
@@ -59,12 +59,12 @@ impl Draft {
             && destination.as_ref().is_none_or(|destination| !destination.eq_ignore_ascii_case(&before))
         {
             self.tables.mesh_instances.remove(&key([&before, node, &existing.id]), &mut self.changes);
-            self.bump_or_bury_mesh(&before, index);
+            self.update_mesh_index(&before, index);
         }
         let service = Arc::new(service);
         let is_known_name = existing.as_ref().is_some_and(|existing| existing.kind == service.kind)
             || self.tables.instances.prefix(&key([&name])).any(|instance| instance.service.kind == service.kind);
-        self.place_service(node, Arc::clone(&service));
+        self.insert_service(node, Arc::clone(&service));
         if !is_known_name {
             self.bump(Table::ServiceNames, index);
         }
@@ -74,7 +74,7 @@ impl Draft {
 
     /// Adds an instance to its trees and joins it with its node and checks. Indexes do not change. If the node does not
     /// exist, nothing happens.
-    pub(crate) fn place_service(&mut self, node: &str, service: Arc<NodeService>) {
+    pub(crate) fn insert_service(&mut self, node: &str, service: Arc<NodeService>) {
         let Some(node) = self.tables.node(node).cloned() else { return };
         let of_node = self.checks_attached_to(&node.node, "");
         let checks = self.checks_with(&node.node, &service.id, of_node);
@@ -100,10 +100,10 @@ impl Draft {
         self.tables.instances.remove(&key([&service.service, node, service_id]), &mut self.changes);
         self.bump(Table::Checks, index);
         self.bump(Table::Services, index);
-        self.bump_or_bury_service(&service.service, index);
+        self.update_service_index(&service.service, index);
         if let Some(destination) = service.mesh_destination() {
             self.tables.mesh_instances.remove(&key([&destination, node, service_id]), &mut self.changes);
-            self.bump_or_bury_mesh(&destination, index);
+            self.update_mesh_index(&destination, index);
         }
     }
 
@@ -112,14 +112,14 @@ impl Draft {
         let services: Vec<_> =
             self.tables.services.prefix(&key([node])).map(|instance| Arc::clone(&instance.service)).collect();
         for service in services {
-            self.place_service(node, service);
+            self.insert_service(node, service);
         }
     }
 
     /// Updates an instance after one of its checks has changed.
     pub(crate) fn join_instance(&mut self, node: &str, service_id: &str) {
         if let Some(service) = self.tables.instance(node, service_id).map(|instance| Arc::clone(&instance.service)) {
-            self.place_service(node, service);
+            self.insert_service(node, service);
         }
     }
 

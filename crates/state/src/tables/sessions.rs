@@ -40,13 +40,13 @@ impl Draft {
         session.create_index = index;
         session.modify_index = index;
         let session = Arc::new(session);
-        self.place_session(&session);
+        self.insert_session(&session);
         self.bump(Table::Sessions, index);
         self.refresh_session_checks(index, &session, Status::Passing);
     }
 
     /// Adds a session to its trees. Indexes do not change.
-    pub(crate) fn place_session(&mut self, session: &Arc<Session>) {
+    pub(crate) fn insert_session(&mut self, session: &Arc<Session>) {
         let (node, id) = (&session.node, &session.id);
         let (tables, changes) = (&mut self.tables, &mut self.changes);
         tables.sessions.insert(&key([id]), Arc::clone(session), changes);
@@ -70,7 +70,7 @@ impl Draft {
     }
 
     /// Adds a lock-delay to its tree. Indexes do not change.
-    pub(crate) fn place_lock_delay(&mut self, delay: LockDelay) {
+    pub(crate) fn insert_lock_delay(&mut self, delay: LockDelay) {
         let at = delay.key.clone();
         self.tables.lock_delays.insert(&at, Arc::new(delay), &mut self.changes);
     }
@@ -88,7 +88,7 @@ impl Draft {
         for lock in &held {
             self.take_away(index, &lock.key, session.behavior);
             if nanos > 0 {
-                self.place_lock_delay(LockDelay { key: lock.key.clone(), index, nanos });
+                self.insert_lock_delay(LockDelay { key: lock.key.clone(), index, nanos });
             }
         }
         self.delete_prepared_queries_of(index, id);

@@ -56,7 +56,7 @@ impl Draft {
         };
         let free = candidates.map(Ipv4Addr::from).find(|address| !is_taken(address));
         let address = free.unwrap_or(Ipv4Addr::from(FIRST));
-        self.place_virtual_ips(VirtualIps { service: service.clone(), allocated: Some(address), ..existing });
+        self.insert_virtual_ips(VirtualIps { service: service.clone(), allocated: Some(address), ..existing });
         self.bump(Table::VirtualIps, index);
         address
     }
@@ -92,12 +92,12 @@ impl Draft {
         if addresses.allocated.is_none() && addresses.manual.is_empty() {
             self.tables.virtual_ips.remove(&key([&addresses.service]), &mut self.changes);
         } else {
-            self.place_virtual_ips(addresses);
+            self.insert_virtual_ips(addresses);
         }
     }
 
     /// Adds virtual addresses to their tree. Indexes do not change.
-    pub(crate) fn place_virtual_ips(&mut self, addresses: VirtualIps) {
+    pub(crate) fn insert_virtual_ips(&mut self, addresses: VirtualIps) {
         let key = key([&addresses.service]);
         self.tables.virtual_ips.insert(&key, Arc::new(addresses), &mut self.changes);
     }

@@ -203,18 +203,18 @@ fn transaction() -> Vec<TxnOp> {
     let check = HealthCheck { node: "n1".into(), check_id: "c".into(), ..HealthCheck::default() };
     vec![
         TxnOp::Kv(set),
-        TxnOp::Look(TxnRead::KvGet { key: key.clone() }),
-        TxnOp::Look(TxnRead::KvTree { prefix: key.clone() }),
-        TxnOp::Look(TxnRead::KvIndex { key: key.clone(), index: 7 }),
-        TxnOp::Look(TxnRead::KvSession { key: key.clone(), session: SESSION.into() }),
-        TxnOp::Look(TxnRead::KvAbsent { key }),
-        TxnOp::Look(TxnRead::Node { id: String::new().into(), node: "n1".into() }),
-        TxnOp::Look(TxnRead::Service { node: "n1".into(), id: "web-1".into() }),
-        TxnOp::Look(TxnRead::Check { node: "n1".into(), id: "c".into() }),
+        TxnOp::Read(TxnRead::KvGet { key: key.clone() }),
+        TxnOp::Read(TxnRead::KvTree { prefix: key.clone() }),
+        TxnOp::Read(TxnRead::KvIndex { key: key.clone(), index: 7 }),
+        TxnOp::Read(TxnRead::KvSession { key: key.clone(), session: SESSION.into() }),
+        TxnOp::Read(TxnRead::KvAbsent { key }),
+        TxnOp::Read(TxnRead::Node { id: String::new().into(), node: "n1".into() }),
+        TxnOp::Read(TxnRead::Service { node: "n1".into(), id: "web-1".into() }),
+        TxnOp::Read(TxnRead::Check { node: "n1".into(), id: "c".into() }),
         TxnOp::Node { verb: ObjectVerb::Set, node: node() },
         TxnOp::Service { verb: ObjectVerb::Cas, node: "n1".into(), service },
         TxnOp::Check { verb: ObjectVerb::DeleteCas, check },
-        TxnOp::Look(TxnRead::Refused { what: "unknown KV verb \"x\"".to_owned() }),
+        TxnOp::Read(TxnRead::Refused { what: "unknown KV verb \"x\"".to_owned() }),
     ]
 }
 

@@ -1,7 +1,7 @@
 //! Tests of transactions: atomicity, visibility and watches.
 
 use model::{
-    Blob, HealthCheck, Key, KvChange, KvCopy, KvVerb, Node, NodeService, ObjectVerb, TxnAnswer, TxnOp, TxnRead,
+    Blob, HealthCheck, Key, KvChange, KvCopy, KvVerb, Node, NodeService, ObjectVerb, TxnOp, TxnRead, TxnResponse,
 };
 use state::{Command, Outcome, Source, Store};
 
@@ -15,11 +15,11 @@ fn key(verb: KvVerb, key: &str, value: &str, index: u64) -> TxnOp {
     })
 }
 
-fn apply(store: &mut Store, index: u64, operations: Vec<TxnOp>) -> TxnAnswer {
+fn apply(store: &mut Store, index: u64, operations: Vec<TxnOp>) -> TxnResponse {
     let outcome = store.apply(index, &Command::Txn(operations).encode());
     store.publish();
     match outcome {
-        Outcome::Txn(answer) => answer,
+        Outcome::Txn(response) => response,
         other => panic!("no answer to a transaction: {other:?}"),
     }
 }
@@ -41,11 +41,11 @@ fn a_failed_transaction_changes_nothing_and_fires_no_watch() {
         key(KvVerb::DeleteTree, "a/", "", 0),
         TxnOp::Node { verb: ObjectVerb::Set, node },
         key(KvVerb::Cas, "a/2", "late", 7),
-        TxnOp::Look(TxnRead::KvGet { key: one }),
+        TxnOp::Read(TxnRead::KvGet { key: one }),
     ];
-    let answer = apply(&mut store, 2, failing);
-    let places: Vec<usize> = answer.errors.iter().map(|error| error.op_index).collect();
-    assert_eq!((places, answer.results.len()), (vec![3, 4], 0));
+    let response = apply(&mut store, 2, failing);
+    let positions: Vec<usize> = response.errors.iter().map(|error| error.op_index).collect();
+    assert_eq!((positions, response.results.len()), (vec![3, 4], 0));
     assert_eq!(value(&store, "a/1").as_deref(), Some(&b"one"[..]));
     assert!(store.reader().view().node("n").is_none());
     assert!(watches.iter().all(|watches| watches.are_fresh()), "what was undone must not wake anybody");
@@ -59,18 +59,18 @@ fn a_failed_transaction_changes_nothing_and_fires_no_watch() {
 #[test]
 fn operations_see_the_effects_of_previous_ones() {
     let mut store = Store::new();
-    let answer = apply(
+    let response = apply(
         &mut store,
         5,
         vec![
             key(KvVerb::Cas, "k", "first", 0),
-            TxnOp::Look(TxnRead::KvIndex { key: Key::from("k"), index: 5 }),
+            TxnOp::Read(TxnRead::KvIndex { key: Key::from("k"), index: 5 }),
             key(KvVerb::Cas, "k", "second", 5),
             key(KvVerb::Delete, "k", "", 0),
-            TxnOp::Look(TxnRead::KvAbsent { key: Key::from("k") }),
+            TxnOp::Read(TxnRead::KvAbsent { key: Key::from("k") }),
         ],
     );
-    assert_eq!((answer.errors.len(), answer.results.len()), (0, 3));
+    assert_eq!((response.errors.len(), response.results.len()), (0, 3));
     assert_eq!(value(&store, "k"), None);
 }
 
@@ -78,8 +78,8 @@ fn operations_see_the_effects_of_previous_ones() {
 fn failed_index_checks_report_the_current_index() {
     let mut store = Store::new();
     apply(&mut store, 4, vec![key(KvVerb::Set, "k", "v", 0)]);
-    let answer = store.reader().view().read_txn(&[TxnRead::KvIndex { key: Key::from("k"), index: 9 }]);
-    assert_eq!(answer.errors[0].what, "failed index check for key \"k\", current modify index 4 != 9");
+    let response = store.reader().view().read_txn(&[TxnRead::KvIndex { key: Key::from("k"), index: 9 }]);
+    assert_eq!(response.errors[0].what, "failed index check for key \"k\", current modify index 4 != 9");
 }
 
 #[test]

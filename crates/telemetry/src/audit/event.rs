@@ -41,7 +41,7 @@ fn cut(text: &str) -> &str {
 }
 
 /// Returns the path without the secret in it.
-fn shown(path: &str) -> String {
+fn redacted(path: &str) -> String {
     match SECRET_PATHS.iter().find(|pattern| path.starts_with(*pattern)) {
         Some(pattern) => format!("{pattern}<hidden>"),
         None => cut(path).to_owned(),
@@ -67,7 +67,7 @@ pub fn text(asked: &AuditedRequest<'_>, stage: &Stage) -> String {
         "auth": {"accessor_id": asked.accessor},
         "request": {
             "operation": asked.method,
-            "endpoint": shown(asked.path),
+            "endpoint": redacted(asked.path),
             "remote_addr": asked.client,
             "user_agent": cut(asked.user_agent),
         },

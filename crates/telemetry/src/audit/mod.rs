@@ -33,10 +33,10 @@ impl Audit {
     /// # Errors
     /// If the file cannot be opened, or its last line is not a valid entry.
     pub fn open(settings: &AuditSink) -> io::Result<Self> {
-        let mut scribe = AuditWriter { sink: Sink::open(settings)?, is_failing: false };
+        let mut log_writer = AuditWriter { sink: Sink::open(settings)?, is_failing: false };
         let work = move |event: Option<String>, lost| match event {
-            Some(event) => scribe.write(&event, lost),
-            None => scribe.end(lost),
+            Some(event) => log_writer.write(&event, lost),
+            None => log_writer.end(lost),
         };
         Ok(Self(BackgroundWriter::start("audit", work)?))
     }

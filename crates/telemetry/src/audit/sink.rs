@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use config::AuditSink;
 
 use super::verify::{Link, read_link, sealed};
-use crate::log::file::{aside, set_aside};
+use crate::log::file::{rotated_files, rotated_path};
 
 /// Maximum length of the last line in bytes.
 const LINE_BYTES_MAX: u64 = 64 << 10;
@@ -35,13 +35,13 @@ impl Sink {
     /// which a power failure may cause, is removed.
     pub fn open(settings: &AuditSink) -> io::Result<Self> {
         let path = settings.path.clone();
-        if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-            fs::create_dir_all(folder)?;
+        if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
+            fs::create_dir_all(dir)?;
         }
         let mut file = open(&path)?;
         let mut last = end_of(&mut file)?;
         if last.is_none() {
-            let mut old = set_aside(&path)?;
+            let mut old = rotated_files(&path)?;
             old.sort();
             if let Some((_, path)) = old.pop() {
                 last = end_of(&mut File::options().read(true).append(true).open(path)?)?;
@@ -85,11 +85,11 @@ impl Sink {
     fn rotate(&mut self) -> io::Result<()> {
         self.file.sync_data()?;
         let stamp = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
-        fs::rename(&self.path, aside(&self.path, &stamp.to_string()))?;
+        fs::rename(&self.path, rotated_path(&self.path, &stamp.to_string()))?;
         self.file = open(&self.path)?;
         (self.bytes, self.since) = (0, SystemTime::now());
         if self.files_max > 0 {
-            let mut old = set_aside(&self.path)?;
+            let mut old = rotated_files(&self.path)?;
             old.sort();
             let surplus = old.len().saturating_sub(self.files_max);
             old.iter().take(surplus).try_for_each(|(_, path)| fs::remove_file(path))?;
@@ -115,8 +115,9 @@ fn end_of(file: &mut File) -> io::Result<Option<Link>> {
         file.set_len(start + whole as u64 + 1)?;
     }
     let line = end[..whole].rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
-    let wrong =
-        |why: String| io::Error::new(io::ErrorKind::InvalidData, format!("the last line of the audit log: {why}"));
+    let wrong = |reason: String| {
+        io::Error::new(io::ErrorKind::InvalidData, format!("the last line of the audit log: {reason}"))
+    };
     std::str::from_utf8(line)
         .map_err(|error| wrong(error.to_string()))
         .and_then(|line| read_link(line).map_err(wrong))
@@ -135,15 +136,15 @@ mod tests {
     }
 
     fn files(path: &Path) -> Vec<PathBuf> {
-        let mut old = set_aside(path).expect("a list");
+        let mut old = rotated_files(path).expect("a list");
         old.sort();
         old.into_iter().map(|(_, path)| path).chain([path.to_path_buf()]).collect()
     }
 
     #[test]
     fn the_hash_chain_continues_over_rotations_and_restarts() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("audit/audit.json");
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("audit/audit.json");
         for round in 0..5 {
             let mut sink = Sink::open(&settings(path.clone())).expect("open");
             for number in 0..7 {
@@ -162,8 +163,8 @@ mod tests {
 
     #[test]
     fn an_incomplete_line_is_removed() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("audit.json");
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("audit.json");
         let mut sink = Sink::open(&settings(path.clone())).expect("open");
         sink.append(r#"{"a":1}"#).expect("written");
         File::options()
@@ -178,8 +179,8 @@ mod tests {
 
     #[test]
     fn a_full_disk_leaves_no_partial_line() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("audit.json");
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("audit.json");
         let mut sink = Sink::open(&settings(path.clone())).expect("open");
         sink.append(r#"{"a":1}"#).expect("written");
         let good =

@@ -87,13 +87,13 @@ pub fn verify(paths: &[PathBuf]) -> Result<Vec<Checked>, String> {
 }
 
 fn check(path: &Path, before: &mut Option<Link>) -> Result<Option<Checked>, String> {
-    let shown = path.display();
-    let mut reader = BufReader::new(File::open(path).map_err(|error| format!("{shown}: {error}"))?);
+    let rendered = path.display();
+    let mut reader = BufReader::new(File::open(path).map_err(|error| format!("{rendered}: {error}"))?);
     let mut checked: Option<Checked> = None;
     let mut line = String::new();
     for number in 1_u64.. {
         line.clear();
-        let wrong = |why: String| format!("{shown}:{number}: {why}");
+        let wrong = |reason: String| format!("{rendered}:{number}: {reason}");
         let read = reader.by_ref().take(LINE_BYTES_MAX).read_line(&mut line);
         if read.map_err(|error| wrong(error.to_string()))? == 0 {
             break;

@@ -40,8 +40,8 @@ impl RotatingFile {
     /// # Errors
     /// If the file cannot be created.
     pub fn open(settings: FileSettings) -> io::Result<Self> {
-        let is_folder = settings.path.as_os_str().as_bytes().ends_with(b"/");
-        let mut base = if is_folder { settings.path.join("consul.log") } else { settings.path.clone() };
+        let is_dir = settings.path.as_os_str().as_bytes().ends_with(b"/");
+        let mut base = if is_dir { settings.path.join("consul.log") } else { settings.path.clone() };
         if base.extension().is_none() {
             base.set_extension("log");
         }
@@ -85,7 +85,7 @@ impl RotatingFile {
             0 => return Ok(()),
             count => usize::try_from(count).unwrap_or_default(),
         };
-        let mut old = set_aside(&self.base)?;
+        let mut old = rotated_files(&self.base)?;
         old.retain(|(_, path)| path.file_name() != self.path.file_name());
         old.sort();
         let surplus = old.len().saturating_sub(keep);
@@ -96,13 +96,13 @@ impl RotatingFile {
 /// Creates the file for the given time.
 fn create(base: &Path, now: SystemTime) -> io::Result<(PathBuf, File)> {
     let stamp = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
-    let path = aside(base, &stamp.to_string());
+    let path = rotated_path(base, &stamp.to_string());
     let file = File::options().create(true).append(true).mode(0o640).open(&path)?;
     Ok((path, file))
 }
 
 /// Returns the name of a rotated file: `dir/name-STAMP.ext`.
-pub fn aside(path: &Path, stamp: &str) -> PathBuf {
+pub fn rotated_path(path: &Path, stamp: &str) -> PathBuf {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     let name = match path.extension() {
         Some(ending) => format!("{stem}-{stamp}.{}", ending.to_string_lossy()),
@@ -112,14 +112,16 @@ pub fn aside(path: &Path, stamp: &str) -> PathBuf {
 }
 
 /// Returns the rotated files with their times.
-pub fn set_aside(path: &Path) -> io::Result<Vec<(u128, PathBuf)>> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+pub fn rotated_files(path: &Path) -> io::Result<Vec<(u128, PathBuf)>> {
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(dir)? {
         let other = entry?.path();
         let stem = other.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let stamp = stem.rsplit('-').next().and_then(|digits| digits.parse::<u128>().ok());
-        if let Some(stamp) = stamp.filter(|stamp| aside(path, &stamp.to_string()).file_name() == other.file_name()) {
+        if let Some(stamp) =
+            stamp.filter(|stamp| rotated_path(path, &stamp.to_string()).file_name() == other.file_name())
+        {
             found.push((stamp, other));
         }
     }
@@ -130,40 +132,38 @@ pub fn set_aside(path: &Path) -> io::Result<Vec<(u128, PathBuf)>> {
 mod tests {
     use super::*;
 
-    fn names(folder: &Path) -> Vec<String> {
-        let mut names: Vec<_> = fs::read_dir(folder)
-            .unwrap()
-            .map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned())
-            .collect();
+    fn names(dir: &Path) -> Vec<String> {
+        let mut names: Vec<_> =
+            fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned()).collect();
         names.sort();
         names
     }
 
-    fn settings(folder: &Path, files_max: i64) -> FileSettings {
-        FileSettings { path: folder.join(""), bytes_max: 10, age_max: Duration::from_secs(60), files_max }
+    fn settings(dir: &Path, files_max: i64) -> FileSettings {
+        FileSettings { path: dir.join(""), bytes_max: 10, age_max: Duration::from_secs(60), files_max }
     }
 
     #[test]
     fn full_or_old_files_are_rotated_and_the_oldest_removed() {
-        let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join("consul-other.log"), "not ours").unwrap();
-        let mut log = RotatingFile::open(settings(folder.path(), 2)).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("consul-other.log"), "not ours").unwrap();
+        let mut log = RotatingFile::open(settings(dir.path(), 2)).unwrap();
         let start = log.since;
         let after = |seconds: u64| start + Duration::from_secs(seconds);
         for (line, seconds) in [("12345678", 1), ("abcdef", 2), ("z", 70), ("12345678901", 71), ("x", 72)] {
             log.write_at(line.as_bytes(), after(seconds)).unwrap();
         }
-        let names = names(folder.path());
+        let names = names(dir.path());
         assert_eq!(names.len(), 4, "{names:?}");
         assert!(names.contains(&"consul-other.log".to_owned()));
         // The name of the newest file has the latest time.
-        assert_eq!(fs::read_to_string(folder.path().join(&names[2])).unwrap(), "x");
+        assert_eq!(fs::read_to_string(dir.path().join(&names[2])).unwrap(), "x");
     }
 
     #[test]
     fn names_are_consuls() {
-        let folder = tempfile::tempdir().unwrap();
-        fs::create_dir(folder.path().join("sub")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("sub")).unwrap();
         for (path, begin, end) in [
             ("", "consul-", ".log"),
             ("sub", "sub-", ".log"),
@@ -171,12 +171,10 @@ mod tests {
             ("agent.log", "agent-", ".log"),
             ("x.y.txt", "x.y-", ".txt"),
         ] {
-            let settings = FileSettings {
-                path: format!("{}/{path}", folder.path().display()).into(),
-                ..settings(folder.path(), 0)
-            };
+            let settings =
+                FileSettings { path: format!("{}/{path}", dir.path().display()).into(), ..settings(dir.path(), 0) };
             let log = RotatingFile::open(settings).unwrap();
-            let name = log.path.strip_prefix(folder.path()).unwrap().to_str().unwrap();
+            let name = log.path.strip_prefix(dir.path()).unwrap().to_str().unwrap();
             let stamp = name.strip_prefix(begin).and_then(|name| name.strip_suffix(end)).unwrap_or(name);
             let nanoseconds = log.since.duration_since(UNIX_EPOCH).unwrap().as_nanos().to_string();
             assert_eq!(stamp, nanoseconds, "{path}");
@@ -185,13 +183,13 @@ mod tests {
 
     #[test]
     fn a_negative_number_keeps_none_and_zero_all() {
-        for (files_max, kept) in [(-1, 1), (0, 4)] {
-            let folder = tempfile::tempdir().unwrap();
-            let mut log = RotatingFile::open(settings(folder.path(), files_max)).unwrap();
+        for (files_max, retained) in [(-1, 1), (0, 4)] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut log = RotatingFile::open(settings(dir.path(), files_max)).unwrap();
             for second in 1..5 {
                 log.write_at(b"12345678", log.since + Duration::from_secs(second)).unwrap();
             }
-            assert_eq!(names(folder.path()).len(), kept);
+            assert_eq!(names(dir.path()).len(), retained);
         }
     }
 }

@@ -52,9 +52,9 @@ impl Line {
     /// Formats only the message and the fields.
     pub(super) fn words(&self) -> String {
         let mut text = self.message.clone();
-        for (place, (key, value)) in self.fields.iter().enumerate() {
+        for (position, (key, value)) in self.fields.iter().enumerate() {
             // Writing to a string cannot fail.
-            let _ = write!(text, "{}{key}={value}", if place == 0 { ": " } else { " " });
+            let _ = write!(text, "{}{key}={value}", if position == 0 { ": " } else { " " });
         }
         text
     }

@@ -34,7 +34,7 @@ static RUNNING: OnceLock<Running> = OnceLock::new();
 
 /// Log outputs besides stdout.
 #[derive(Default)]
-pub struct Settings {
+pub struct LogSettings {
     /// Log level: trace, debug, info, warn or err(or).
     pub level: String,
     /// Use JSON lines instead of text.
@@ -50,7 +50,7 @@ pub struct Settings {
 ///
 /// # Errors
 /// If the level is unknown, or the writer thread cannot be created.
-pub fn start(settings: Settings) -> anyhow::Result<()> {
+pub fn start(settings: LogSettings) -> anyhow::Result<()> {
     let verbosity = Verbosity::parse(&settings.level)?;
     let output = Arc::new(Output::new(verbosity, settings).context("cannot start the thread that writes the log")?);
     let (filter, handle) = reload::Layer::new(Filter(verbosity));

@@ -12,7 +12,7 @@ use super::level::{RepeatLimiter, Verbosity};
 use super::line::Line;
 use super::monitor::Monitors;
 use super::sinks::Sinks;
-use super::{Arc, Settings};
+use super::{Arc, LogSettings};
 use crate::background_writer::BackgroundWriter;
 
 /// Maximum time to wait for the last lines when the agent stops.
@@ -26,8 +26,8 @@ pub(super) struct Output {
 }
 
 impl Output {
-    pub(super) fn new(verbosity: Verbosity, settings: Settings) -> io::Result<Self> {
-        let Settings { json, file, syslog, .. } = settings;
+    pub(super) fn new(verbosity: Verbosity, settings: LogSettings) -> io::Result<Self> {
+        let LogSettings { json, file, syslog, .. } = settings;
         let lines = write_to(Sinks { out: io::stdout(), json, file, syslog })?;
         let (verbosity, repeats) = (Mutex::new(verbosity), Mutex::default());
         Ok(Self { verbosity, repeats, lines, monitors: Monitors::default() })
@@ -50,8 +50,8 @@ impl Output {
         *self.verbosity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn admits_again(&self, place: (&'static str, Option<u32>)) -> bool {
-        self.repeats.lock().unwrap_or_else(PoisonError::into_inner).admits(place, Instant::now())
+    fn admits_again(&self, location: (&'static str, Option<u32>)) -> bool {
+        self.repeats.lock().unwrap_or_else(PoisonError::into_inner).admits(location, Instant::now())
     }
 
     /// Returns the most verbose level of the log and its monitors.

@@ -77,8 +77,8 @@ mod tests {
 
     #[test]
     fn messages_have_priority_name_and_process() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("log");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
         let daemon = UnixDatagram::bind(&path).unwrap();
         let log = Syslog::connect_to(&path, "local0").unwrap();
         log.send(Level::WARN, "hello: a=1");

@@ -41,7 +41,7 @@ impl Recording {
         };
         of_thread.store(thread as u64, Ordering::Relaxed);
         time.store(nanos, Ordering::Relaxed);
-        frames.iter().zip(stack.frames()).for_each(|(place, frame)| place.store(*frame, Ordering::Relaxed));
+        frames.iter().zip(stack.frames()).for_each(|(slot, frame)| slot.store(*frame, Ordering::Relaxed));
         len.store(stack.frames().len() as u64 + 1, Ordering::Release);
     }
 

@@ -19,7 +19,7 @@ const SAMPLES_MAX: usize = 100_000;
 /// Maximum number of threads whose stacks are recorded.
 const THREADS_MAX: usize = 4096;
 /// Maximum time to wait for the threads; one that waits for the disk does not respond.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_MAX: Duration = Duration::from_secs(1);
 
 /// Reason for a failed profile.
 #[derive(Debug, thiserror::Error)]
@@ -187,7 +187,7 @@ pub async fn threads() -> Result<Vec<Sample>, SamplerError> {
         let sent = unsafe { libc::syscall(libc::SYS_tgkill, libc::getpid(), thread, libc::SIGURG) };
         asked += usize::from(sent == 0);
     }
-    let end = Instant::now() + ANSWER_MAX;
+    let end = Instant::now() + RESPONSE_MAX;
     loop {
         let samples = recorded.samples();
         if samples.len() >= asked || Instant::now() >= end {

@@ -34,9 +34,9 @@ extern "C" fn keep(context: *mut c_void, argument: *mut c_void) -> c_int {
     if address == 0 {
         return STOP;
     }
-    let Some(place) = stack.frames.get_mut(stack.len) else { return STOP };
+    let Some(slot) = stack.frames.get_mut(stack.len) else { return STOP };
     // For a caller this is the return address, which may belong to the next function.
-    *place = address as u64 - u64::from(is_before == 0);
+    *slot = address as u64 - u64::from(is_before == 0);
     stack.len += 1;
     0
 }

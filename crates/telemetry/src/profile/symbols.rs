@@ -75,9 +75,9 @@ fn mapped() -> Option<(u64, Mapping)> {
     let own = maps.lines().filter(|line| line.ends_with(&file)).filter_map(|line| {
         let mut words = line.split_whitespace();
         let (start, end) = words.next()?.split_once('-')?;
-        let (rights, offset) = (words.next()?, words.next()?);
+        let (acl_resolver, offset) = (words.next()?, words.next()?);
         let hex = |text| u64::from_str_radix(text, 16).ok();
-        Some((hex(start)?, hex(end)?, hex(offset)?, rights.contains('x')))
+        Some((hex(start)?, hex(end)?, hex(offset)?, acl_resolver.contains('x')))
     });
     let own: Vec<_> = own.collect();
     let (start, end, offset, _) = *own.iter().find(|(.., is_code)| *is_code)?;

@@ -61,11 +61,11 @@ fn memory_in_use_is_estimated_by_function() {
         let blocks = heap::live().into_iter().filter(|(stack, _)| is_ours(stack));
         blocks.map(|(_, size)| size.max(heap::SAMPLE_BYTES)).sum::<usize>()
     };
-    let kept = a_function_that_allocates();
+    let retained = a_function_that_allocates();
     let bytes = of_function();
     assert!((20_000_000..80_000_000).contains(&bytes), "{bytes} for 40 MB");
     assert!(unzipped(&memory_now()).contains("a_function_that_allocates"));
-    drop(kept);
+    drop(retained);
     assert_eq!(of_function(), 0);
 }
 

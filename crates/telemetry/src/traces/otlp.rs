@@ -49,8 +49,8 @@ fn span(span: &Finished) -> Json {
     if let Some(parent) = span.parent {
         json["parentSpanId"] = format!("{parent:016x}").into();
     }
-    if let Some(why) = &span.failure {
-        json["status"] = json!({ "code": 2, "message": why });
+    if let Some(reason) = &span.failure {
+        json["status"] = json!({ "code": 2, "message": reason });
     }
     json
 }

@@ -34,13 +34,13 @@ impl Stream {
     fn respond(&mut self) -> Vec<String> {
         let resources = RefCell::new(&self.resources);
         let responses = self.session.respond(|kind| resources.borrow().get(&kind).cloned().unwrap_or_default());
-        let shown = |response: DeltaDiscoveryResponse| {
+        let rendered = |response: DeltaDiscoveryResponse| {
             let changed = response.resources.iter().map(|resource| format!(" +{}", resource.name));
             let removed = response.removed_resources.iter().map(|name| format!(" -{name}"));
             let kind = Kind::of(&response.type_url).map_or("", Kind::name);
             format!("{kind}{}", changed.chain(removed).collect::<String>())
         };
-        responses.into_iter().map(shown).collect()
+        responses.into_iter().map(rendered).collect()
     }
 
     fn subscribe(&mut self, kind: Kind, names: &[&str]) -> Vec<String> {

@@ -16,7 +16,7 @@ const AGENT_FILE: &str = "agent.json";
 /// servers.
 const BOOTSTRAP_FILE: &str = "bootstrap.json";
 /// Directory of the certificates in a pod.
-pub const TLS_FOLDER: &str = "/consul/tls";
+pub const TLS_DIR: &str = "/consul/tls";
 
 /// Returns the servers' ConfigMap.
 pub fn server(input: &Input<'_>) -> Value {
@@ -103,10 +103,10 @@ pub fn client_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
 /// Returns the hash of the settings that require a restart. Settings that the agent reloads are excluded.
 pub fn restart_hash(settings: &Value) -> String {
     let problems = |_| settings.clone();
-    let kept = load("settings", settings).map_or_else(problems, |loaded| {
+    let retained = load("settings", settings).map_or_else(problems, |loaded| {
         loaded.settings.needing_restart().map(|(key, value)| (key.to_owned(), value.clone())).collect()
     });
-    hash(&kept)
+    hash(&retained)
 }
 
 /// Parses settings as the agent does, including the command line of its pod. Errors refer to the settings as `name`.
@@ -184,7 +184,7 @@ fn common(names: &Names, spec: &ConsulClusterSpec) -> Map<String, Value> {
 /// Returns the TLS settings. RPC between agents requires certificates on both ends; HTTPS does not require client
 /// certificates.
 fn tls() -> Value {
-    let file = |name: &str| format!("{TLS_FOLDER}/{name}");
+    let file = |name: &str| format!("{TLS_DIR}/{name}");
     json!({
         "defaults": {
             "ca_file": file("ca.crt"),

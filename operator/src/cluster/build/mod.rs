@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::plan::PlanState;
 use crate::hash::hash;
-use crate::secrets::Material;
+use crate::secrets::SecretValues;
 
 /// Inputs besides the spec.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ pub struct Defaults {
 #[derive(Clone, Debug, Default)]
 pub struct Objects {
     /// Objects to apply.
-    pub wanted: Vec<Value>,
+    pub desired: Vec<Value>,
     /// Objects to delete if they exist, as (apiVersion, kind, name): the spec disables them.
     pub unwanted: Vec<(String, String, String)>,
 }
@@ -47,7 +47,7 @@ pub struct Input<'a> {
     /// Decisions of earlier reconciliations.
     pub memory: &'a PlanState,
     /// Keys and tokens.
-    pub material: &'a Material,
+    pub material: &'a SecretValues,
     /// Address of the DNS Service, once Kubernetes has assigned it.
     pub dns_address: Option<&'a str>,
     /// The Prometheus operator is installed.
@@ -81,7 +81,7 @@ pub fn build(input: &Input<'_>) -> Objects {
     objects.want_if(spec.client.enabled, config::client(input));
     objects.want_if(spec.client.enabled, config::secret(input, "client"));
     if spec.tls.mode == TlsMode::CertManager {
-        objects.wanted.extend(["server", "client"].map(|component| certificates::request(input, component)));
+        objects.desired.extend(["server", "client"].map(|component| certificates::request(input, component)));
     }
     let is_limited = spec.disruption.enabled && spec.server.replicas >= 3;
     objects.want_if(is_limited, workloads::disruption_budget(names, spec));
@@ -92,9 +92,9 @@ pub fn build(input: &Input<'_>) -> Objects {
     objects.want_if(has_mesh, service_account(names, "mesh"));
     objects.want_if(has_mesh, mesh::node_proxies(input));
     if input.has_monitors {
-        let wanted = spec.metrics.monitor == Monitor::Auto;
-        objects.want_if(wanted, monitors::service_monitor(names, spec));
-        objects.want_if(wanted, monitors::rules(names));
+        let desired = spec.metrics.monitor == Monitor::Auto;
+        objects.want_if(desired, monitors::service_monitor(names, spec));
+        objects.want_if(desired, monitors::rules(names));
     }
     let manual = spec.dns.service.enabled && spec.dns.core_dns.mode == CoreDnsMode::Manual;
     match input.dns_address {
@@ -103,7 +103,7 @@ pub fn build(input: &Input<'_>) -> Objects {
         _ => objects.unwanted.push(("v1".to_owned(), "ConfigMap".to_owned(), names.snippet())),
     }
     let owner = input.cluster.controller_owner_ref(&());
-    for object in &mut objects.wanted {
+    for object in &mut objects.desired {
         inherit(object, &spec.inherited_metadata);
         object["metadata"]["namespace"] = names.namespace.clone().into();
         object["metadata"]["ownerReferences"] = json!([owner]);
@@ -130,12 +130,12 @@ fn inherit(object: &mut Value, inherited: &InheritedMetadata) {
 
 impl Objects {
     fn want(&mut self, object: Value) {
-        self.wanted.push(object);
+        self.desired.push(object);
     }
 
-    fn want_if(&mut self, wanted: bool, object: Value) {
-        if wanted {
-            self.wanted.push(object);
+    fn want_if(&mut self, desired: bool, object: Value) {
+        if desired {
+            self.desired.push(object);
             return;
         }
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();

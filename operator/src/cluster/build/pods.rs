@@ -7,7 +7,7 @@ use operator_api::{
 };
 use serde_json::{Map, Value, json};
 
-use super::config::{TLS_FOLDER, restart_hash};
+use super::config::{TLS_DIR, restart_hash};
 use super::{Defaults, Input};
 
 /// Time in seconds for which a stopping server keeps serving requests before it transfers leadership. In the meantime,
@@ -113,7 +113,7 @@ fn give_data(input: &Input<'_>) -> Value {
     let (spec, defaults) = (input.spec(), input.defaults);
     let created = input.cluster.metadata.creation_timestamp.as_ref().map(|time| time.0.to_string());
     let created = created.unwrap_or_default();
-    let kept_since = match spec.deletion_policy {
+    let valid_since = match spec.deletion_policy {
         DeletionPolicy::Delete => &*created,
         DeletionPolicy::Retain => input.namespace_created,
     };
@@ -122,7 +122,7 @@ fn give_data(input: &Input<'_>) -> Value {
         // The operator's own image, because the image of the agents may be older.
         "image": defaults.image,
         "imagePullPolicy": spec.image.pull_policy,
-        "command": ["/bin/consul-operator", "give", "/consul/data", created, kept_since],
+        "command": ["/bin/consul-operator", "give", "/consul/data", created, valid_since],
         "env": [{"name": "NODE_NAME", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}],
         "terminationMessagePolicy": "FallbackToLogsOnError",
         "resources": {"requests": {"cpu": "10m", "memory": "16Mi"}, "limits": {"memory": "64Mi"}},
@@ -234,10 +234,7 @@ fn pod(names: &Names, spec: &ConsulClusterSpec, component: &str, container: &Val
         let secret = own.cloned().unwrap_or_else(|| names.certificate_secret(component));
         let items = ["ca.crt", "tls.crt", "tls.key"].map(|file| json!({"key": file, "path": file}));
         push(&mut pod["volumes"], json!({"name": "tls", "secret": {"secretName": secret, "items": items}}));
-        push(
-            &mut pod["containers"][0]["volumeMounts"],
-            json!({"name": "tls", "mountPath": TLS_FOLDER, "readOnly": true}),
-        );
+        push(&mut pod["containers"][0]["volumeMounts"], json!({"name": "tls", "mountPath": TLS_DIR, "readOnly": true}));
     }
     add_pull_secrets(&mut pod, spec);
     pod

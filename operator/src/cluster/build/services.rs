@@ -28,19 +28,19 @@ pub fn headless(names: &Names, spec: &ConsulClusterSpec) -> Value {
 
 /// Returns the Service with the cluster's name, for the HTTP API of the servers.
 pub fn http(names: &Names, spec: &ConsulClusterSpec) -> Value {
-    let wanted = &spec.services.http;
+    let desired = &spec.services.http;
     let mut object = service(
         names,
         &names.http_service(),
         "server",
         &json!({
-            "type": wanted.type_,
+            "type": desired.type_,
             "selector": names.component_selector("server"),
             "ports": http_ports(spec),
         }),
     );
-    if !wanted.annotations.is_empty() {
-        object["metadata"]["annotations"] = json!(wanted.annotations);
+    if !desired.annotations.is_empty() {
+        object["metadata"]["annotations"] = json!(desired.annotations);
     }
     object
 }
@@ -67,7 +67,7 @@ pub fn agent(names: &Names, spec: &ConsulClusterSpec) -> Value {
 
 /// Returns the Service for DNS on port 53; every agent serves it.
 pub fn dns(names: &Names, spec: &ConsulClusterSpec) -> Value {
-    let wanted = &spec.dns.service;
+    let desired = &spec.dns.service;
     let mut object = service(
         names,
         &names.dns_service(),
@@ -77,11 +77,11 @@ pub fn dns(names: &Names, spec: &ConsulClusterSpec) -> Value {
             "ports": [port("dns", 53, PORT_DNS, "UDP"), port("dns-tcp", 53, PORT_DNS, "TCP")],
         }),
     );
-    if let Some(address) = &wanted.cluster_ip {
+    if let Some(address) = &desired.cluster_ip {
         object["spec"]["clusterIP"] = address.clone().into();
     }
-    if !wanted.annotations.is_empty() {
-        object["metadata"]["annotations"] = json!(wanted.annotations);
+    if !desired.annotations.is_empty() {
+        object["metadata"]["annotations"] = json!(desired.annotations);
     }
     object
 }

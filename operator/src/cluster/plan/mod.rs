@@ -203,7 +203,7 @@ impl Step {
 
 /// Common inputs of all parts of a plan.
 struct PlanInputs<'a> {
-    wanted: &'a PlanSpec,
+    desired: &'a PlanSpec,
     observed: &'a Observed,
     memory: &'a PlanState,
     now: i64,
@@ -215,7 +215,7 @@ impl PlanInputs<'_> {
     }
 
     fn name(&self, ordinal: i32) -> String {
-        format!("{}-{ordinal}", self.wanted.servers)
+        format!("{}-{ordinal}", self.desired.servers)
     }
 
     fn peers(&self) -> &[RaftServer] {
@@ -265,18 +265,18 @@ impl PlanInputs<'_> {
 }
 
 /// Returns the next action. `now` is in seconds since 1970.
-pub fn plan(wanted: &PlanSpec, observed: &Observed, memory: &PlanState, now: i64) -> Plan {
-    let mut next = remembered(wanted, observed, memory);
-    let scene = PlanInputs { wanted, observed, memory: &next, now };
-    let (step, finished) = if observed.raft.is_none() { quorum::without_leader(&scene) } else { with_leader(&scene) };
+pub fn plan(desired: &PlanSpec, observed: &Observed, memory: &PlanState, now: i64) -> Plan {
+    let mut next = remembered(desired, observed, memory);
+    let inputs = PlanInputs { desired, observed, memory: &next, now };
+    let (step, finished) = if observed.raft.is_none() { quorum::without_leader(&inputs) } else { with_leader(&inputs) };
     let recovery = match (&finished, &step) {
         (Some(_), _) => None,
         (None, Some(step)) if step.type_ == quorum::RECOVER => {
-            memory.recovery.clone().or_else(|| quorum::recovery(&scene))
+            memory.recovery.clone().or_else(|| quorum::recovery(&inputs))
         }
         _ => memory.recovery.clone().filter(|_| observed.raft.is_none()),
     };
-    let restart = request::restart_of_all(&scene);
+    let restart = request::restart_of_all(&inputs);
     let old = memory.operation.clone();
     next.recovery = recovery;
     if let Some(restart) = restart {
@@ -285,7 +285,7 @@ pub fn plan(wanted: &PlanSpec, observed: &Observed, memory: &PlanState, now: i64
     next.operation = step.as_ref().map(|step| operation(step.type_, step.step, &step.target, old.as_ref(), now));
     next.size = step.as_ref().and_then(|step| step.size).unwrap_or(next.size);
     let finished = finished.map(|(succeeded, message)| RequestResult {
-        id: wanted.request.as_ref().map(|request| request.id.clone()).unwrap_or_default(),
+        id: desired.request.as_ref().map(|request| request.id.clone()).unwrap_or_default(),
         succeeded,
         message,
         finished_at: time_text(now),
@@ -296,26 +296,26 @@ pub fn plan(wanted: &PlanSpec, observed: &Observed, memory: &PlanState, now: i64
 /// Result of a request: whether it succeeded, and a message.
 type RequestOutcome = (bool, String);
 
-fn with_leader(scene: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
-    let step = scale::stale_peer(scene)
-        .or_else(|| scale::finish_removal(scene))
-        .or_else(|| scale::lost_volume(scene))
-        .or_else(|| scale::resize(scene));
+fn with_leader(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
+    let step = scale::stale_peer(inputs)
+        .or_else(|| scale::finish_removal(inputs))
+        .or_else(|| scale::lost_volume(inputs))
+        .or_else(|| scale::resize(inputs));
     match step {
         Some(step) => (Some(step), None),
         None => {
-            let (step, finished) = request::next(scene);
-            (step.or_else(|| update::next(scene)), finished)
+            let (step, finished) = request::next(inputs);
+            (step.or_else(|| update::next(inputs)), finished)
         }
     }
 }
 
 /// Returns the memory, updated from the observed state.
-fn remembered(wanted: &PlanSpec, observed: &Observed, memory: &PlanState) -> PlanState {
+fn remembered(desired: &PlanSpec, observed: &Observed, memory: &PlanState) -> PlanState {
     let mut next = memory.clone();
     if next.size == 0 {
         // If the memory is empty but servers exist, they must not be removed at once.
-        next.size = if observed.servers.desired > 0 { observed.servers.desired } else { wanted.replicas };
+        next.size = if observed.servers.desired > 0 { observed.servers.desired } else { desired.replicas };
     }
     if observed.leader().is_some() {
         let voters = observed.raft.iter().flat_map(|raft| &raft.servers).filter(|server| server.voter);

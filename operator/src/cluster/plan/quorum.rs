@@ -15,16 +15,16 @@ pub const RECOVER: &str = "RecoverQuorum";
 const RETRY_SECONDS: i64 = 60;
 
 /// Returns the actions that are possible without a leader.
-pub fn without_leader(scene: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
-    if let Some(Act::RecoverQuorum { confirm }) = scene.wanted.request.as_ref().map(|request| &request.act) {
-        let cluster = &scene.wanted.cluster;
+pub fn without_leader(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
+    if let Some(Act::RecoverQuorum { confirm }) = inputs.desired.request.as_ref().map(|request| &request.act) {
+        let cluster = &inputs.desired.cluster;
         if confirm != cluster {
-            let why = format!("not confirmed: confirm must be the cluster's name {cluster:?}, and is {confirm:?}");
-            return (None, Some((false, why)));
+            let reason = format!("not confirmed: confirm must be the cluster's name {cluster:?}, and is {confirm:?}");
+            return (None, Some((false, reason)));
         }
-        return recover(scene);
+        return recover(inputs);
     }
-    (begin_anew(scene).or_else(|| sick_template(scene)), None)
+    (start_over(inputs).or_else(|| broken_template(inputs)), None)
 }
 
 /// Returns whether the majority of the servers is lost: each server has reported its ID or lost its volume, and too few
@@ -43,25 +43,25 @@ fn survivors<'a>(observed: &'a Observed, voters: &[String]) -> Vec<&'a ServerPod
     observed.pods.iter().filter(|pod| pod.id.as_ref().is_some_and(|id| voters.contains(id))).collect()
 }
 
-fn recover(scene: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
-    if scene.memory.recovery.is_none() {
-        if !is_lost(scene.observed, &scene.memory.voters, scene.memory.size) {
-            let why =
+fn recover(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
+    if inputs.memory.recovery.is_none() {
+        if !is_lost(inputs.observed, &inputs.memory.voters, inputs.memory.size) {
+            let reason =
                 "the majority may not be lost: wait for the servers, or resolve the problems that prevent their start";
-            return (None, Some((false, why.to_owned())));
+            return (None, Some((false, reason.to_owned())));
         }
-        if survivors(scene.observed, &scene.memory.voters).is_empty() {
+        if survivors(inputs.observed, &inputs.memory.voters).is_empty() {
             return (None, Some((false, "no remaining server has data; restore a backup".to_owned())));
         }
         return (Some(Step::wait(RECOVER, "WriteSettings", "")), None);
     }
-    let began = scene.operation(RECOVER).map_or(scene.now, |operation| time_seconds(&operation.started_at));
-    let peers = scene.memory.recovery.iter().flat_map(|recovery| &recovery.peers);
+    let started = inputs.operation(RECOVER).map_or(inputs.now, |operation| time_seconds(&operation.started_at));
+    let peers = inputs.memory.recovery.iter().flat_map(|recovery| &recovery.peers);
     let ids: Vec<&str> = peers.filter_map(|peer| peer.split('@').next()).collect();
-    let is_old = |pod: &&ServerPod| pod.created < began || scene.now - pod.created > RETRY_SECONDS;
+    let is_old = |pod: &&ServerPod| pod.created < started || inputs.now - pod.created > RETRY_SECONDS;
     let chosen = |pod: &&ServerPod| !pod.terminating && pod.id.as_deref().is_some_and(|id| ids.contains(&id));
     let pods: Vec<String> =
-        scene.observed.pods.iter().filter(chosen).filter(is_old).map(|pod| pod.name.clone()).collect();
+        inputs.observed.pods.iter().filter(chosen).filter(is_old).map(|pod| pod.name.clone()).collect();
     let step = match pods.is_empty() {
         true => Step::wait(RECOVER, "AwaitLeader", ""),
         false => Step::new(RECOVER, "RestartSurvivors", "", Action::Restart { pods }),
@@ -70,32 +70,32 @@ fn recover(scene: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
 }
 
 /// Returns the remaining servers, for the agents' settings.
-pub fn recovery(scene: &PlanInputs<'_>) -> Option<RaftRecovery> {
-    let id = scene.wanted.request.as_ref()?.id.clone();
+pub fn recovery(inputs: &PlanInputs<'_>) -> Option<RaftRecovery> {
+    let id = inputs.desired.request.as_ref()?.id.clone();
     let peer = |pod: &ServerPod| {
         let address = pod.address.as_ref()?;
         let host = if address.contains(':') { format!("[{address}]") } else { address.clone() };
         Some(format!("{}@{host}:{PORT_RPC}", pod.id.as_ref()?))
     };
-    let peers = survivors(scene.observed, &scene.memory.voters).into_iter().filter_map(peer).collect();
+    let peers = survivors(inputs.observed, &inputs.memory.voters).into_iter().filter_map(peer).collect();
     Some(RaftRecovery { id, peers })
 }
 
 /// Restarts all servers if their number changed before the cluster was bootstrapped, because they still wait for the
 /// old number.
-fn begin_anew(scene: &PlanInputs<'_>) -> Option<Step> {
-    let wanted = scene.wanted.replicas;
-    let waits = scene.observed.pods.iter().any(|pod| pod.address.is_none());
-    if scene.memory.bootstrapped || scene.memory.size == wanted || !waits {
+fn start_over(inputs: &PlanInputs<'_>) -> Option<Step> {
+    let desired = inputs.desired.replicas;
+    let waits = inputs.observed.pods.iter().any(|pod| pod.address.is_none());
+    if inputs.memory.bootstrapped || inputs.memory.size == desired || !waits {
         return None;
     }
-    let pods = scene.observed.pods.iter().map(|pod| pod.name.clone()).collect();
+    let pods = inputs.observed.pods.iter().map(|pod| pod.name.clone()).collect();
     let step = Step::new("Bootstrap", "BeginAnew", "", Action::Restart { pods });
-    Some(Step { size: Some(wanted), ..step })
+    Some(Step { size: Some(desired), ..step })
 }
 
 /// Replaces a server if none is ready, because the template never worked.
-fn sick_template(scene: &PlanInputs<'_>) -> Option<Step> {
-    let outdated = update::outdated(scene);
-    (scene.observed.well() == 0).then(|| outdated.first().map(|pod| update::restart(pod)))?
+fn broken_template(inputs: &PlanInputs<'_>) -> Option<Step> {
+    let outdated = update::outdated(inputs);
+    (inputs.observed.well() == 0).then(|| outdated.first().map(|pod| update::restart(pod)))?
 }

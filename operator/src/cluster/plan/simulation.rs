@@ -81,7 +81,7 @@ impl World {
     }
 
     /// Advances Kubernetes and the servers by one step.
-    fn pass(&mut self) {
+    fn reconcile_once(&mut self) {
         self.now += PASS;
         let size = usize::try_from(self.size).expect("a size");
         for ordinal in 0..self.pods.len().max(size) {
@@ -160,7 +160,7 @@ impl World {
                 address: is_up.then(|| format!("10.0.0.{ordinal}")),
                 ready: pod.ready_since.is_some(),
                 ready_since: pod.ready_since,
-                homeless_since: disk.is_none().then_some(pod.created),
+                unschedulable_since: disk.is_none().then_some(pod.created),
                 created: pod.created,
                 revision: Some(pod.revision.to_string()),
                 terminating: pod.leaving.is_some(),
@@ -249,10 +249,10 @@ impl World {
         );
     }
 
-    fn is_settled(&self, wanted: &PlanSpec) -> bool {
-        let size = usize::try_from(wanted.replicas).expect("a size");
+    fn is_settled(&self, desired: &PlanSpec) -> bool {
+        let size = usize::try_from(desired.replicas).expect("a size");
         let pods: Vec<&Pod> = self.pods.iter().flatten().collect();
-        self.size == wanted.replicas
+        self.size == desired.replicas
             && pods.len() == size
             && pods.iter().all(|pod| pod.ready_since.is_some() && pod.revision == self.revision)
             && self.peers.len() == size
@@ -283,7 +283,7 @@ fn event() -> impl Strategy<Value = Event> {
 
 fn run(events: &[(Event, usize)]) {
     let mut world = World::new(3);
-    let mut wanted = PlanSpec {
+    let mut desired = PlanSpec {
         cluster: "c".to_owned(),
         servers: "s".to_owned(),
         replicas: 3,
@@ -293,12 +293,12 @@ fn run(events: &[(Event, usize)]) {
         ..PlanSpec::default()
     };
     let mut memory = PlanState::default();
-    let mut pass = |world: &mut World, wanted: &mut PlanSpec| {
-        world.pass();
-        let plan = plan(wanted, &world.observed(), &memory, world.now);
+    let mut reconcile_once = |world: &mut World, desired: &mut PlanSpec| {
+        world.reconcile_once();
+        let plan = plan(desired, &world.observed(), &memory, world.now);
         memory = plan.memory.clone();
         if plan.finished.is_some() {
-            wanted.request = None;
+            desired.request = None;
         }
         world.act(&plan.action);
         world.size = memory.size;
@@ -307,10 +307,10 @@ fn run(events: &[(Event, usize)]) {
         // Only faults that the cluster can tolerate are injected. The recovery tests cover the others.
         let is_whole = world.has_majority() && world.peers.iter().all(|peer| peer.voter && world.is_up(peer.id));
         match event {
-            Event::Resize(size) => wanted.replicas = *size,
+            Event::Resize(size) => desired.replicas = *size,
             Event::NewTemplate => world.revision += 1,
             Event::Restart => {
-                wanted.request =
+                desired.request =
                     Some(Request { id: number.to_string(), act: Act::Restart { pod: Some("s-0".to_owned()) } });
             }
             Event::KillPod(ordinal) if is_whole && world.peers.len() > 2 => {
@@ -327,14 +327,14 @@ fn run(events: &[(Event, usize)]) {
             Event::KillPod(_) | Event::LoseVolume(_) => {}
         }
         for _ in 0..*passes {
-            pass(&mut world, &mut wanted);
+            reconcile_once(&mut world, &mut desired);
         }
     }
     for _ in 0..PASSES_MAX {
-        if world.is_settled(&wanted) {
+        if world.is_settled(&desired) {
             return;
         }
-        pass(&mut world, &mut wanted);
+        reconcile_once(&mut world, &mut desired);
     }
     panic!("no end: {world:#?}\n{memory:#?}");
 }

@@ -49,7 +49,7 @@ fn observed(pods: &[(bool, &str)], leader: Option<i32>) -> Observed {
     }
 }
 
-fn wanted(replicas: i32) -> PlanSpec {
+fn desired(replicas: i32) -> PlanSpec {
     PlanSpec {
         cluster: "c".to_owned(),
         servers: "s".to_owned(),
@@ -70,8 +70,8 @@ fn memory(size: i32) -> PlanState {
     }
 }
 
-fn act(wanted: &PlanSpec, observed: &Observed, size: i32) -> Action {
-    plan(wanted, observed, &memory(size), NOW).action
+fn act(desired: &PlanSpec, observed: &Observed, size: i32) -> Action {
+    plan(desired, observed, &memory(size), NOW).action
 }
 
 fn restart(ordinal: i32) -> Action {
@@ -88,24 +88,24 @@ fn request(act: Act) -> Option<Request> {
 
 #[test]
 fn an_up_to_date_cluster_is_left_alone() {
-    let plan = plan(&wanted(3), &observed(&[(true, "new"); 3], Some(0)), &memory(3), NOW);
+    let plan = plan(&desired(3), &observed(&[(true, "new"); 3], Some(0)), &memory(3), NOW);
     assert_eq!(plan, Plan { memory: memory(3), ..Plan::default() });
 }
 
 #[test]
 fn followers_restart_first_and_the_leader_last_after_a_transfer() {
-    let three = wanted(3);
+    let three = desired(3);
     assert_eq!(act(&three, &observed(&[(true, "old"), (true, "old"), (true, "old")], Some(2)), 3), restart(1));
     assert_eq!(act(&three, &observed(&[(true, "old"), (true, "new"), (true, "old")], Some(2)), 3), restart(0));
     assert_eq!(act(&three, &observed(&[(true, "new"), (true, "new"), (true, "old")], Some(2)), 3), transfer(0));
     assert_eq!(act(&three, &observed(&[(true, "new"), (true, "new"), (true, "old")], Some(0)), 3), restart(2));
     // A single server has no follower to transfer leadership to.
-    assert_eq!(act(&wanted(1), &observed(&[(true, "old")], Some(0)), 1), restart(0));
+    assert_eq!(act(&desired(1), &observed(&[(true, "old")], Some(0)), 1), restart(0));
 }
 
 #[test]
 fn no_healthy_server_is_restarted_while_another_is_unhealthy() {
-    let three = wanted(3);
+    let three = desired(3);
     assert_eq!(act(&three, &observed(&[(true, "old"), (false, "new"), (true, "old")], Some(2)), 3), Action::None);
     assert_eq!(act(&three, &observed(&[(true, "old"), (true, "old")], Some(0)), 3), Action::None);
     assert_eq!(act(&three, &observed(&[(true, "old"); 3], None), 3), Action::None);
@@ -116,7 +116,7 @@ fn no_healthy_server_is_restarted_while_another_is_unhealthy() {
 
 #[test]
 fn an_unhealthy_outdated_server_is_replaced_first() {
-    let three = wanted(3);
+    let three = desired(3);
     assert_eq!(act(&three, &observed(&[(false, "old"), (true, "old"), (true, "old")], Some(2)), 3), restart(0));
     assert_eq!(act(&three, &observed(&[(false, "old"), (true, "old"), (true, "old")], None), 3), Action::None);
     // The template never worked: no pod is ready, so replacing one can only help.
@@ -127,32 +127,32 @@ fn an_unhealthy_outdated_server_is_replaced_first() {
 fn waits_until_the_statefulset_has_observed_its_spec() {
     let mut stale = observed(&[(true, "old"); 3], Some(0));
     stale.servers.current = false;
-    assert_eq!(act(&wanted(3), &stale, 3), Action::None);
+    assert_eq!(act(&desired(3), &stale, 3), Action::None);
 }
 
 #[test]
 fn supervised_updates_wait_before_the_leader_and_windows_before_all_servers() {
     let last = observed(&[(true, "new"), (true, "new"), (true, "old")], Some(2));
-    let supervised = PlanSpec { supervised: true, ..wanted(3) };
+    let supervised = PlanSpec { supervised: true, ..desired(3) };
     assert_eq!(act(&supervised, &last, 3), Action::None);
     let asked = PlanSpec { request: request(Act::Restart { pod: Some("s-2".to_owned()) }), ..supervised };
     assert_eq!(act(&asked, &last, 3), transfer(0));
-    let closed = PlanSpec { window_open: false, ..wanted(3) };
+    let closed = PlanSpec { window_open: false, ..desired(3) };
     assert_eq!(act(&closed, &observed(&[(true, "old"); 3], Some(0)), 3), Action::None);
     assert_eq!(act(&closed, &observed(&[(false, "old"), (true, "old"), (true, "old")], Some(1)), 3), restart(0));
 }
 
 #[test]
 fn more_servers_start_at_once_when_all_are_well() {
-    let well = plan(&wanted(5), &observed(&[(true, "new"); 3], Some(0)), &memory(3), NOW);
+    let well = plan(&desired(5), &observed(&[(true, "new"); 3], Some(0)), &memory(3), NOW);
     assert_eq!((well.action, well.memory.size), (Action::None, 5));
-    let sick = observed(&[(true, "new"), (true, "new"), (false, "new")], Some(0));
-    assert_eq!(plan(&wanted(5), &sick, &memory(3), NOW).memory.size, 3);
+    let unready = observed(&[(true, "new"), (true, "new"), (false, "new")], Some(0));
+    assert_eq!(plan(&desired(5), &unready, &memory(3), NOW).memory.size, 3);
 }
 
 #[test]
 fn scaling_down_removes_servers_one_by_one_with_their_volumes() {
-    let three = wanted(3);
+    let three = desired(3);
     assert_eq!(act(&three, &observed(&[(true, "new"); 5], Some(4)), 5), transfer(0));
     let leave = Action::Leave { pod: "s-4".to_owned() };
     assert_eq!(act(&three, &observed(&[(true, "new"); 5], Some(0)), 5), leave);
@@ -173,22 +173,22 @@ fn scaling_down_removes_servers_one_by_one_with_their_volumes() {
 
 #[test]
 fn no_server_is_removed_if_the_quorum_would_be_lost() {
-    let sick = observed(&[(true, "new"), (false, "new"), (true, "new")], Some(0));
-    assert_eq!(act(&wanted(1), &sick, 3), Action::None);
+    let unready = observed(&[(true, "new"), (false, "new"), (true, "new")], Some(0));
+    assert_eq!(act(&desired(1), &unready, 3), Action::None);
     // The unhealthy server itself may leave.
-    let sick = observed(&[(true, "new"), (true, "new"), (false, "new")], Some(0));
-    assert_eq!(act(&wanted(1), &sick, 3), Action::RemovePeer { id: "id-2".to_owned() });
+    let unready = observed(&[(true, "new"), (true, "new"), (false, "new")], Some(0));
+    assert_eq!(act(&desired(1), &unready, 3), Action::RemovePeer { id: "id-2".to_owned() });
 }
 
 #[test]
 fn a_server_with_a_new_disk_replaces_its_old_peer() {
     let mut replaced = observed(&[(true, "new"); 3], Some(0));
     replaced.pods[1].id = Some("id-new".to_owned());
-    assert_eq!(act(&wanted(3), &replaced, 3), Action::RemovePeer { id: "id-1".to_owned() });
+    assert_eq!(act(&desired(3), &replaced, 3), Action::RemovePeer { id: "id-1".to_owned() });
     // A server that has not reported its ID may be the missing one.
     replaced.pods[2].id = None;
-    assert_eq!(act(&wanted(3), &replaced, 3), Action::None);
-    let others = PlanSpec { has_others: true, ..wanted(3) };
+    assert_eq!(act(&desired(3), &replaced, 3), Action::None);
+    let others = PlanSpec { has_others: true, ..desired(3) };
     replaced.pods[2].id = Some("id-2".to_owned());
     assert_eq!(act(&others, &replaced, 3), Action::None);
 }
@@ -198,15 +198,15 @@ fn a_lost_volume_is_replaced_after_a_while_and_never_the_last_majority() {
     let mut lost = observed(&[(true, "new"), (true, "new"), (false, "new")], Some(0));
     lost.claims[2].lost = true;
     lost.pods[2].id = None;
-    lost.pods[2].homeless_since = Some(NOW - 299);
-    assert_eq!(act(&wanted(3), &lost, 3), Action::None);
-    lost.pods[2].homeless_since = Some(NOW - 300);
-    assert_eq!(act(&wanted(3), &lost, 3), Action::RemovePeer { id: "id-2".to_owned() });
-    let manual = PlanSpec { replace_after: None, ..wanted(3) };
+    lost.pods[2].unschedulable_since = Some(NOW - 299);
+    assert_eq!(act(&desired(3), &lost, 3), Action::None);
+    lost.pods[2].unschedulable_since = Some(NOW - 300);
+    assert_eq!(act(&desired(3), &lost, 3), Action::RemovePeer { id: "id-2".to_owned() });
+    let manual = PlanSpec { replace_after: None, ..desired(3) };
     assert_eq!(act(&manual, &lost, 3), Action::None);
     lost.raft.as_mut().expect("a leader").servers.pop();
     let new = Action::DeleteVolume { claim: "data-s-2".to_owned(), pod: Some("s-2".to_owned()) };
-    assert_eq!(act(&wanted(3), &lost, 3), new);
+    assert_eq!(act(&desired(3), &lost, 3), new);
 }
 
 #[test]
@@ -216,9 +216,9 @@ fn a_lost_majority_is_recovered_only_when_confirmed() {
         lost.pods[ordinal].id = Some(format!("id-new-{ordinal}"));
     }
     assert!(is_lost(&lost, &memory(3).voters, 3));
-    assert_eq!(act(&wanted(3), &lost, 3), Action::None);
+    assert_eq!(act(&desired(3), &lost, 3), Action::None);
     let asked =
-        |confirm: &str| PlanSpec { request: request(Act::RecoverQuorum { confirm: confirm.to_owned() }), ..wanted(3) };
+        |confirm: &str| PlanSpec { request: request(Act::RecoverQuorum { confirm: confirm.to_owned() }), ..desired(3) };
     let refused = plan(&asked("other"), &lost, &memory(3), NOW).finished.expect("it ends");
     assert!(!refused.succeeded && refused.message.contains("\"c\""), "{refused:?}");
     let first = plan(&asked("c"), &lost, &memory(3), NOW);
@@ -237,18 +237,18 @@ fn a_lost_majority_is_recovered_only_when_confirmed() {
 
 #[test]
 fn stopped_servers_are_not_treated_as_lost() {
-    let mut asleep = observed(&[(false, "new"); 3], None);
-    asleep.pods[1].id = None;
-    assert!(!is_lost(&asleep, &memory(3).voters, 3));
-    asleep.claims[1].lost = true;
-    asleep.pods[2].id = Some("id-new".to_owned());
-    assert!(is_lost(&asleep, &memory(3).voters, 3));
+    let mut hibernated = observed(&[(false, "new"); 3], None);
+    hibernated.pods[1].id = None;
+    assert!(!is_lost(&hibernated, &memory(3).voters, 3));
+    hibernated.claims[1].lost = true;
+    hibernated.pods[2].id = Some("id-new".to_owned());
+    assert!(is_lost(&hibernated, &memory(3).voters, 3));
 }
 
 #[test]
 fn requests_end_when_they_are_done() {
     let well = observed(&[(true, "new"); 3], Some(0));
-    let asked = |act| PlanSpec { request: request(act), ..wanted(3) };
+    let asked = |act| PlanSpec { request: request(act), ..desired(3) };
     let to = |pod: &str| asked(Act::TransferLeader { to: Some(pod.to_owned()) });
     assert_eq!(act(&to("s-1"), &well, 3), transfer(1));
     assert!(plan(&to("s-0"), &well, &memory(3), NOW).finished.expect("it ends").succeeded);
@@ -274,8 +274,8 @@ fn the_number_of_servers_can_change_before_the_bootstrap() {
     let mut waiting = observed(&[(false, "new"); 3], None);
     waiting.pods[2].address = None;
     let new = PlanState { size: 3, ..PlanState::default() };
-    let plan = plan(&wanted(1), &waiting, &new, NOW);
+    let plan = plan(&desired(1), &waiting, &new, NOW);
     assert_eq!(plan.memory.size, 1);
     assert!(matches!(plan.action, Action::Restart { pods } if pods.len() == 3));
-    assert_eq!(act(&wanted(1), &waiting, 3), Action::None);
+    assert_eq!(act(&desired(1), &waiting, 3), Action::None);
 }

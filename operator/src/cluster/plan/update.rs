@@ -8,43 +8,43 @@ use crate::cluster::fetch::ServerPod;
 const UPDATE: &str = "Update";
 
 /// Returns the next server to replace.
-pub fn next(scene: &PlanInputs<'_>) -> Option<Step> {
-    let outdated = outdated(scene);
+pub fn next(inputs: &PlanInputs<'_>) -> Option<Step> {
+    let outdated = outdated(inputs);
     if outdated.is_empty() {
         return None;
     }
-    if let Some(sick) = outdated.iter().find(|pod| !pod.ready) {
+    if let Some(unready) = outdated.iter().find(|pod| !pod.ready) {
         // It is not ready, so the restart does not reduce availability.
-        return Some(restart(sick));
+        return Some(restart(unready));
     }
-    if !scene.wanted.window_open {
+    if !inputs.desired.window_open {
         return Some(Step::wait(UPDATE, "AwaitWindow", ""));
     }
-    if !scene.all_settled() {
+    if !inputs.all_settled() {
         return Some(Step::wait(UPDATE, "AwaitServers", ""));
     }
-    let leader = scene.observed.leader().unwrap_or_default();
+    let leader = inputs.observed.leader().unwrap_or_default();
     if let Some(follower) = outdated.iter().rfind(|pod| pod.name != leader) {
         return Some(restart(follower));
     }
     let last = outdated.first()?;
-    if scene.wanted.supervised && restart_of_all(scene).is_none() {
+    if inputs.desired.supervised && restart_of_all(inputs).is_none() {
         return Some(Step::wait(UPDATE, "AwaitRequest", &last.name));
     }
-    Some(replace_leader(scene, UPDATE, last))
+    Some(replace_leader(inputs, UPDATE, last))
 }
 
 /// Returns the pods that do not have the current template, once the StatefulSet controller has observed it.
-pub fn outdated<'a>(scene: &PlanInputs<'a>) -> Vec<&'a ServerPod> {
-    let observed = scene.observed;
+pub fn outdated<'a>(inputs: &PlanInputs<'a>) -> Vec<&'a ServerPod> {
+    let observed = inputs.observed;
     let Some(revision) = observed.revision.as_ref().filter(|_| observed.servers.current) else { return Vec::new() };
     let is_outdated = |pod: &&ServerPod| !pod.terminating && pod.revision.as_ref().is_some_and(|own| own != revision);
     observed.pods.iter().filter(is_outdated).collect()
 }
 
 /// Restarts the leader after it has transferred leadership, if there is a successor.
-pub fn replace_leader(scene: &PlanInputs<'_>, type_: &'static str, pod: &ServerPod) -> Step {
-    match scene.successor(&pod.name) {
+pub fn replace_leader(inputs: &PlanInputs<'_>, type_: &'static str, pod: &ServerPod) -> Step {
+    match inputs.successor(&pod.name) {
         Some(id) => Step::new(type_, "TransferLeader", &pod.name, Action::TransferLeader { to: Some(id) }),
         None => Step { type_, ..restart(pod) },
     }

@@ -15,14 +15,14 @@ use page::Page;
 use tests::{Program, Running, eventually, text_of};
 
 /// Longest that a command may take, together with what it waits for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Prepares the namespaces and starts bash. `$1` is the folder of the session.
 const ENTER: &str = r#"mount --bind "$1" "$1" && mount -o remount,bind,ro / && ip link set lo up && cd "$1/home" &&
     exec bash -u -o pipefail"#;
 
 /// Lines of output that a failed test shows of each command.
-const SHOWN_LINES: usize = 20;
+const PRINTED_LINES: usize = 20;
 
 /// Defines a test for each page with commands that run.
 macro_rules! pages {
@@ -87,7 +87,7 @@ fn run(path: &str) {
     for command in read(path).commands {
         let name = format!("{path}:{}: {}", command.line, command.text);
         session.logs.push((name.clone(), session.file(&command, "log")));
-        eventually(&name, PATIENCE, || session.attempt(&name, &command));
+        eventually(&name, TIMEOUT, || session.attempt(&name, &command));
     }
 }
 
@@ -95,15 +95,15 @@ fn run(path: &str) {
 struct Session {
     bash: Running,
     input: ChildStdin,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     /// Commands with the files of their output.
     logs: Vec<(String, PathBuf)>,
 }
 
 impl Session {
     fn start(program: &Program) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let (bin, home) = (folder.path().join("bin"), folder.path().join("home"));
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let (bin, home) = (dir.path().join("bin"), dir.path().join("home"));
         std::fs::create_dir(&bin).and_then(|()| std::fs::create_dir(&home)).expect("two folders");
         let program = program.path().canonicalize().expect("the program exists");
         std::os::unix::fs::symlink(program, bin.join("consul")).expect("a link");
@@ -113,7 +113,7 @@ impl Session {
         let mut bash = Command::new("setpriv")
             .args(["--pdeathsig", "KILL", "unshare", "--user", "--map-root-user", "--net", "--mount", "--pid"])
             .args(["--mount-proc", "--fork", "--kill-child", "bash", "-c", ENTER, "bash"])
-            .arg(folder.path())
+            .arg(dir.path())
             .env_clear()
             .env("PATH", format!("{}:{path}", bin.display()))
             .env("HOME", home)
@@ -121,12 +121,12 @@ impl Session {
             .spawn()
             .expect("setpriv starts");
         let input = bash.stdin.take().expect("its input");
-        Self { bash: Running(bash), input, folder, logs: Vec::new() }
+        Self { bash: Running(bash), input, dir, logs: Vec::new() }
     }
 
     /// A file about a command.
     fn file(&self, command: &page::Command, kind: &str) -> PathBuf {
-        self.folder.path().join(format!("{}.{kind}", command.line))
+        self.dir.path().join(format!("{}.{kind}", command.line))
     }
 
     /// Runs a command once.
@@ -137,7 +137,7 @@ impl Session {
         let [text, log_name, status_name] = [&text, &log, &status].map(|path| path.display());
         writeln!(self.input, ". {text} > {log_name} 2>&1 < /dev/null; echo $? > {status_name}")
             .expect("bash runs, which takes namespaces");
-        let code = eventually(name, PATIENCE, || match text_of(&status).strip_suffix('\n') {
+        let code = eventually(name, TIMEOUT, || match text_of(&status).strip_suffix('\n') {
             Some(code) => Ok(code.to_owned()),
             None => Err("still running".to_owned()),
         });
@@ -145,8 +145,8 @@ impl Session {
         match command.output.as_str() {
             "" if code == "0" => Ok(()),
             "" => Err(format!("exit code {code}")),
-            shown if contains(&output, shown) => Ok(()),
-            shown => Err(format!("expected this output:\n{shown}")),
+            rendered if contains(&output, rendered) => Ok(()),
+            rendered => Err(format!("expected this output:\n{rendered}")),
         }
     }
 }
@@ -163,16 +163,16 @@ impl Drop for Session {
         for (name, log) in &self.logs {
             let text = text_of(log);
             let lines: Vec<&str> = text.lines().collect();
-            eprintln!("{name}\n  {}", lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n  "));
+            eprintln!("{name}\n  {}", lines[lines.len().saturating_sub(PRINTED_LINES)..].join("\n  "));
         }
     }
 }
 
 /// True if an output contains what a page shows. Numbers, spaces and line ends may differ, and a word with `...` stands for
 /// any text.
-fn contains(output: &str, shown: &str) -> bool {
-    let (output, shown) = (without_numbers(output), without_numbers(shown));
-    let words: Vec<&str> = shown.split(' ').collect();
+fn contains(output: &str, rendered: &str) -> bool {
+    let (output, rendered) = (without_numbers(output), without_numbers(rendered));
+    let words: Vec<&str> = rendered.split(' ').collect();
     let mut rest = output.as_str();
     words.split(|word| word.contains("...")).all(|part| {
         let found = rest.split_once(&part.join(" "));

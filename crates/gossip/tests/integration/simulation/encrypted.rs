@@ -12,33 +12,37 @@ fn key_question(verb: &str, key: &[u8]) -> QueryRequest {
 }
 
 /// Sends a query from the first node and waits for its end.
-fn ask(world: &mut World, question: QueryRequest) -> QueryResponses {
-    let before = world.nodes[0].answers.len();
-    world.with(0, |core, now| core.ask(now, question)).expect("asked");
-    world.run_until(seconds(30), "answers", |w| w.nodes[0].answers.len() > before);
-    world.nodes[0].answers[before].1.clone()
+fn send_query(world: &mut World, question: QueryRequest) -> QueryResponses {
+    let before = world.nodes[0].responses.len();
+    world.with(0, |core, now| core.send_query(now, question)).expect("asked");
+    world.run_until(seconds(30), "answers", |w| w.nodes[0].responses.len() > before);
+    world.nodes[0].responses[before].1.clone()
 }
 
-fn succeeded(answers: &QueryResponses) -> usize {
+fn succeeded(responses: &QueryResponses) -> usize {
     let fine =
         |payload: &&Vec<u8>| matches!(SerfMessage::decode(payload), Ok(SerfMessage::KeyResponse { result: true, .. }));
-    answers.answers.values().filter(fine).count()
+    responses.responses.values().filter(fine).count()
 }
 
 #[test]
 fn all_nodes_respond_to_a_query_despite_packet_loss() {
     for seed in seeds(3) {
         let mut world = cluster(seed, 30, 0.1);
-        let answers =
-            ask(&mut world, QueryRequest { name: "anything".to_owned(), relay_factor: 3, ..QueryRequest::default() });
-        println!("seed {seed}: {} of {} acks", answers.acks.len(), answers.asked);
-        assert_eq!(answers.asked, 30);
-        assert!(answers.acks.len() >= 28, "{answers:?}");
+        let responses = send_query(
+            &mut world,
+            QueryRequest { name: "anything".to_owned(), relay_factor: 3, ..QueryRequest::default() },
+        );
+        println!("seed {seed}: {} of {} acks", responses.acks.len(), responses.asked);
+        assert_eq!(responses.asked, 30);
+        assert!(responses.acks.len() >= 28, "{responses:?}");
         let some = vec!["node-003".to_owned(), "node-007".to_owned()];
         world.loss = 0.0;
-        let answers =
-            ask(&mut world, QueryRequest { name: "x".to_owned(), nodes: some.clone(), ..QueryRequest::default() });
-        let mut acks = answers.acks;
+        let responses = send_query(
+            &mut world,
+            QueryRequest { name: "x".to_owned(), nodes: some.clone(), ..QueryRequest::default() },
+        );
+        let mut acks = responses.acks;
         acks.sort();
         assert_eq!(acks, some);
     }
@@ -55,8 +59,8 @@ fn keys_are_rotated_while_a_node_is_down_and_it_comes_back() {
         world.kill(5);
         world.run_until(seconds(30), "death known", |w| w.all_see("node-005", Status::Failed));
         for verb in ["install-key", "use-key"] {
-            let answers = ask(&mut world, key_question(verb, &new));
-            assert_eq!((answers.asked, succeeded(&answers)), (7, 7), "{verb}: {answers:?}");
+            let responses = send_query(&mut world, key_question(verb, &new));
+            assert_eq!((responses.asked, succeeded(&responses)), (7, 7), "{verb}: {responses:?}");
         }
         // The node missed the change: it still encrypts with the old key, but can decrypt with the new one.
         let first = world.nodes[0].addr;
@@ -64,8 +68,8 @@ fn keys_are_rotated_while_a_node_is_down_and_it_comes_back() {
         let back = world.start("node-005");
         world.with(back, |core, now| core.join(now, first));
         world.run_until(seconds(60), "back", |w| w.all_see_alive(8));
-        let answers = ask(&mut world, key_question("remove-key", &old));
-        assert_eq!(succeeded(&answers), 7, "the one that encrypts with it refuses: {answers:?}");
+        let responses = send_query(&mut world, key_question("remove-key", &old));
+        assert_eq!(succeeded(&responses), 7, "the one that encrypts with it refuses: {responses:?}");
         assert_eq!(world.nodes[0].core.as_ref().expect("runs").keys(), vec![new]);
     }
 }
@@ -79,13 +83,13 @@ fn a_node_without_the_key_cannot_join() {
         world.run_until(seconds(60), "all see all", |w| w.all_see_alive(3));
         for keys in [vec![], vec![vec![9; 32]]] {
             world.keys = keys;
-            let stranger = world.start("stranger");
+            let outsider = world.start("stranger");
             let first = world.nodes[0].addr;
-            world.with(stranger, |core, now| core.join(now, first));
+            world.with(outsider, |core, now| core.join(now, first));
             world.run(seconds(20));
             assert!(world.view(0, "stranger").is_none(), "seed {seed}");
-            assert!(world.view(stranger, "node-000").is_none(), "seed {seed}");
-            world.kill(stranger);
+            assert!(world.view(outsider, "node-000").is_none(), "seed {seed}");
+            world.kill(outsider);
         }
     }
 }

@@ -18,7 +18,7 @@ fn a_new_node_with_the_name_of_a_member_must_leave() {
     for loss in [0.0, 0.2] {
         for seed in seeds(4) {
             let mut world = cluster(seed, 10, loss);
-            world.allows_namesakes = true;
+            world.allows_duplicate_names = true;
             let (since, owner) = (world.now, world.nodes[3].addr);
             let newcomer = world.start_tagged("node-003", &[("id", "another id")]);
             let through = world.nodes[6].addr;
@@ -43,7 +43,7 @@ fn a_new_node_with_the_name_of_a_member_must_leave() {
 fn the_larger_of_two_merged_clusters_keeps_the_name() {
     for seed in seeds(4) {
         let mut world = World::new(seed, Timing::lan(), 0.0);
-        world.allows_namesakes = true;
+        world.allows_duplicate_names = true;
         for (side, names) in [(0, ["a1", "a2", "a3", "a4", "a5", "same"].as_slice()), (1, &["b1", "b2", "same"])] {
             let first = world.nodes.len();
             for name in names {

@@ -21,7 +21,7 @@ fn nodes(variable: &str) -> usize {
 }
 
 /// Returns the indexes of the nodes to kill.
-fn mortals(nodes: usize) -> [usize; 5] {
+fn victims(nodes: usize) -> [usize; 5] {
     [1, 2, 3, 4, 5].map(|at| at * nodes / 7)
 }
 
@@ -29,8 +29,8 @@ fn mortals(nodes: usize) -> [usize; 5] {
 /// the five at new addresses through a remaining member.
 fn five_die_and_return(world: &mut World, seed: u64, since: Time) {
     let nodes = world.nodes.len();
-    let dead = mortals(nodes).map(|node| world.nodes[node].name.clone());
-    mortals(nodes).into_iter().for_each(|node| world.kill(node));
+    let dead = victims(nodes).map(|node| world.nodes[node].name.clone());
+    victims(nodes).into_iter().for_each(|node| world.kill(node));
     let took =
         world.run_until(notice_max(nodes), "deaths known", |w| dead.iter().all(|name| w.all_see(name, Status::Failed)));
     println!("seed {seed}: {nodes} nodes: five deaths known to all after {took:?}");
@@ -69,7 +69,7 @@ fn a_pool_with_known_members_propagates_changes() {
     let nodes = nodes("SIM_ACQUAINTED");
     for seed in seeds(1) {
         let mut world = World::new(seed, Timing::lan(), 0.01);
-        world.assemble(nodes, &mortals(nodes));
+        world.assemble(nodes, &victims(nodes));
         let (since, sent) = (world.now, world.datagrams);
         world.run(seconds(10));
         let rate = (world.datagrams - sent) as f64 / 10.0 / nodes as f64;

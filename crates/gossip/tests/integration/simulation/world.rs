@@ -37,7 +37,7 @@ pub struct Node {
     pub lag: Duration,
     pub events: Vec<(Time, PoolEvent)>,
     pub left: bool,
-    pub answers: Vec<(QueryId, QueryResponses)>,
+    pub responses: Vec<(QueryId, QueryResponses)>,
     statuses: BTreeMap<String, (Status, u32)>,
     /// Expected status of members that are not in `statuses`.
     others: Option<(Status, u32)>,
@@ -62,11 +62,11 @@ pub struct World {
     mixed_keys: bool,
     pub admission: Admission,
     /// Allow two nodes to claim the same name; otherwise this fails the test.
-    pub allows_namesakes: bool,
+    pub allows_duplicate_names: bool,
     rng: SmallRng,
     heap: BTreeMap<(Time, u64), Event>,
     sequence: u64,
-    places: HashMap<SocketAddr, usize>,
+    positions: HashMap<SocketAddr, usize>,
     trace: DefaultHasher,
 }
 
@@ -81,11 +81,11 @@ impl World {
             keys: Vec::new(),
             mixed_keys: false,
             admission: Admission::Any,
-            allows_namesakes: false,
+            allows_duplicate_names: false,
             rng: SmallRng::seed_from_u64(seed),
             heap: BTreeMap::new(),
             sequence: 0,
-            places: HashMap::new(),
+            positions: HashMap::new(),
             trace: DefaultHasher::new(),
         }
     }
@@ -131,12 +131,12 @@ impl World {
             lag: Duration::ZERO,
             events: Vec::new(),
             left: false,
-            answers: Vec::new(),
+            responses: Vec::new(),
             statuses: BTreeMap::new(),
             others: None,
             woken_at: None,
         });
-        self.places.insert(addr, index);
+        self.positions.insert(addr, index);
         self.settle(index);
         index
     }
@@ -273,7 +273,7 @@ impl World {
             }
             Event::Datagram { from, to, bytes } => {
                 (from, to, bytes.len()).hash(&mut self.trace);
-                let Some(node) = self.place(from, to) else { return };
+                let Some(node) = self.node_at(from, to) else { return };
                 // Nodes with different keys cannot decrypt each other's packets.
                 let may_be_unreadable = self.mixed_keys;
                 if let Some(core) = &mut self.nodes[node].core {
@@ -298,17 +298,17 @@ impl World {
     fn serve(&mut self, from: usize, stream: StreamId, to: SocketAddr, bytes: &[u8], deadline: Time) {
         let now = self.now;
         let frame = FrameReader::new().push(bytes).expect("our own frames are readable");
-        let Some(node) = self.place(self.nodes[from].addr, to) else {
+        let Some(node) = self.node_at(self.nodes[from].addr, to) else {
             let reply = Err("timed out".to_owned());
             self.push(deadline, Event::Reply { to: from, stream, reply });
             return;
         };
-        let answer = match &mut self.nodes[node].core {
+        let response = match &mut self.nodes[node].core {
             Some(core) => core.on_frame(now, frame.expect("frames are whole")),
             None => None,
         };
         self.settle(node);
-        let reply = match answer {
+        let reply = match response {
             Some(bytes) => {
                 let frame = FrameReader::new().push(&bytes).expect("our own frames are readable");
                 Ok(frame.expect("frames are whole"))
@@ -321,9 +321,9 @@ impl World {
     }
 
     /// Returns the node at an address, if the sender can reach it.
-    fn place(&self, from: SocketAddr, to: SocketAddr) -> Option<usize> {
-        let node = *self.places.get(&to)?;
-        let from = *self.places.get(&from)?;
+    fn node_at(&self, from: SocketAddr, to: SocketAddr) -> Option<usize> {
+        let node = *self.positions.get(&to)?;
+        let from = *self.positions.get(&from)?;
         (self.nodes[from].side == self.nodes[node].side).then_some(node)
     }
 
@@ -351,12 +351,12 @@ impl World {
                 if self.rng.random_bool(self.loss) {
                     return;
                 }
-                let lag = self.places.get(&to).map_or(Duration::ZERO, |i| self.nodes[*i].lag);
+                let lag = self.positions.get(&to).map_or(Duration::ZERO, |i| self.nodes[*i].lag);
                 let at = self.now + self.latency() + lag;
                 self.push(at, Event::Datagram { from, to, bytes });
             }
             Output::Connect { stream, to, bytes, deadline } => {
-                let lag = self.places.get(&to).map_or(Duration::ZERO, |i| self.nodes[*i].lag);
+                let lag = self.positions.get(&to).map_or(Duration::ZERO, |i| self.nodes[*i].lag);
                 let at = self.now + self.latency() * 2 + lag;
                 self.push(at, Event::Stream { from: node, stream, to, bytes, deadline });
             }
@@ -368,7 +368,7 @@ impl World {
             Output::LeaveDone => {
                 self.nodes[node].left = true;
             }
-            Output::Answered { query, answers } => self.nodes[node].answers.push((query, answers)),
+            Output::Answered { query, responses } => self.nodes[node].responses.push((query, responses)),
             Output::StoreKeys { change } => self.with(node, |core, now| core.keys_stored(now, change, Ok(()))),
             Output::Joined { .. } | Output::ForceLeaveDone { .. } => {}
         }
@@ -381,7 +381,7 @@ impl World {
             PoolEvent::Update(m) | PoolEvent::Failed(m) => (m, &[Status::Alive]),
             PoolEvent::Leave(m) => (m, &[Status::Alive, Status::Failed]),
             PoolEvent::Reap(m) => (m, &[Status::Failed, Status::Left]),
-            PoolEvent::Conflict { .. } if self.allows_namesakes => return,
+            PoolEvent::Conflict { .. } if self.allows_duplicate_names => return,
             PoolEvent::Conflict { known, claimed } => {
                 panic!("{} sees {} at {claimed} too", self.nodes[node].name, known.name)
             }

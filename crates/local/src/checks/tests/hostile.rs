@@ -45,13 +45,13 @@ async fn an_endless_body_is_read_for_a_while_and_the_status_counts() {
 #[tokio::test]
 async fn a_slow_body_ends_with_the_timeout_and_a_slow_head_is_critical() {
     let drip = endless("HTTP/1.1 200 OK\r\n\r\n", b"x", Duration::from_millis(20)).await;
-    let began = Instant::now();
+    let started = Instant::now();
     let outcome = http::run(&probe_of(&format!("http://{drip}/")), &tls(), SHORT, 100).await;
     assert_eq!(outcome.status, Status::Passing, "the status line came in time: {}", outcome.output);
     let head = endless("HTTP/1.1 200 OK\r\n", b"a: b\r\n", Duration::from_millis(20)).await;
     let outcome = http::run(&probe_of(&format!("http://{head}/")), &tls(), SHORT, 100).await;
     assert!(outcome.status == Status::Critical && outcome.output.contains("deadline exceeded"), "{}", outcome.output);
-    assert!(began.elapsed() < Duration::from_secs(5));
+    assert!(started.elapsed() < Duration::from_secs(5));
 }
 
 #[tokio::test]
@@ -86,8 +86,8 @@ async fn only_the_end_of_a_large_script_output_is_kept() {
 
 #[tokio::test]
 async fn a_script_that_ignores_signals_is_killed_with_its_children() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let pids = folder.path().join("pids");
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let pids = dir.path().join("pids");
     let text = format!(
         "trap '' TERM INT HUP; for i in 1 2 3; do (trap '' TERM; sleep 77) & echo $! >> {}; done; wait",
         pids.display()
@@ -128,7 +128,7 @@ async fn hundreds_of_hanging_targets_do_not_delay_a_healthy_one() {
     let hanging = TcpListener::bind("127.0.0.1:0").await.expect("loopback can be bound");
     let silent = hanging.local_addr().expect("bound");
     let good = server(&["HTTP/1.1 200 OK\r\n\r\nup"]).await;
-    let settings = Settings { check_update_interval: Duration::ZERO, ..Settings::default() };
+    let settings = LocalSettings { check_update_interval: Duration::ZERO, ..LocalSettings::default() };
     let local = LocalAgent::open(settings, None, &[], &[], None).await.expect("opens");
     let register = async |name: &str, url: String| {
         let spec = format!(r#"{{"Name":"{name}","Check":{{"HTTP":"{url}","Interval":"1s","Timeout":"60s"}}}}"#);
@@ -157,17 +157,17 @@ async fn hundreds_of_hanging_targets_do_not_delay_a_healthy_one() {
 }
 
 /// Starts a Docker daemon that responds to each connection with the next text, and then no longer responds.
-async fn daemon(folder: &std::path::Path, name: &str, answers: Vec<Vec<u8>>) -> String {
-    let path = folder.join(name);
+async fn daemon(dir: &std::path::Path, name: &str, responses: Vec<Vec<u8>>) -> String {
+    let path = dir.join(name);
     let listener = tokio::net::UnixListener::bind(&path).expect("a socket");
     tokio::spawn(async move {
-        let mut answers = answers.into_iter();
+        let mut responses = responses.into_iter();
         let mut open = Vec::new();
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut request = [0; 4096];
             let _ = stream.read(&mut request).await;
-            if let Some(answer) = answers.next() {
-                let _ = stream.write_all(&answer).await;
+            if let Some(response) = responses.next() {
+                let _ = stream.write_all(&response).await;
             } else {
                 open.push(stream);
             }
@@ -182,14 +182,14 @@ fn http_answer(body: &str) -> Vec<u8> {
 
 #[tokio::test]
 async fn docker_daemons_that_hang_or_return_garbage_are_critical() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let made = || http_answer(r#"{"Id":"e1"}"#);
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let created = || http_answer(r#"{"Id":"e1"}"#);
     let piece = |length: u32, text: &str| {
         let head = [&[1, 0, 0, 0][..], &length.to_be_bytes()].concat();
         let size = head.len() + text.len();
         [format!("HTTP/1.1 200 OK\r\ncontent-length: {size}\r\n\r\n").into_bytes(), head, text.into()].concat()
     };
-    for (name, answers) in [
+    for (name, responses) in [
         ("silent", vec![]),
         ("closes", vec![Vec::new()]),
         ("garbage", vec![b"\0\xff not HTTP\r\n\r\n".to_vec()]),
@@ -198,12 +198,12 @@ async fn docker_daemons_that_hang_or_return_garbage_are_critical() {
         ("long-id", vec![http_answer(&format!(r#"{{"Id":"{}"}}"#, "x".repeat(100_000)))]),
         ("cut", vec![b"HTTP/1.1 200 OK\r\ncontent-length: 1000\r\n\r\n{".to_vec()]),
         ("huge-head", vec![[b"HTTP/1.1 200 OK\r\n".to_vec(), b"a: b\r\n".repeat(200_000)].concat()]),
-        ("lying-piece", vec![made(), piece(u32::MAX, "short"), http_answer("{}")]),
-        ("no-end", vec![made(), piece(2, "ok")]),
-        ("odd-code", vec![made(), piece(2, "ok"), http_answer(r#"{"ExitCode":"0"}"#)]),
-        ("big-code", vec![made(), piece(2, "ok"), http_answer(r#"{"ExitCode":9999999999}"#)]),
+        ("lying-piece", vec![created(), piece(u32::MAX, "short"), http_answer("{}")]),
+        ("no-end", vec![created(), piece(2, "ok")]),
+        ("odd-code", vec![created(), piece(2, "ok"), http_answer(r#"{"ExitCode":"0"}"#)]),
+        ("big-code", vec![created(), piece(2, "ok"), http_answer(r#"{"ExitCode":9999999999}"#)]),
     ] {
-        let host = daemon(folder.path(), name, answers).await;
+        let host = daemon(dir.path(), name, responses).await;
         let outcome = within(SHORT * 3, "docker", docker::run(&host, "web", &["true".to_owned()], 100)).await;
         assert_eq!(outcome.status, Status::Critical, "{name}: {}", outcome.output);
         assert!(!outcome.output.is_empty() && outcome.output.len() < 10_000, "{name}: {}", outcome.output.len());
@@ -212,12 +212,12 @@ async fn docker_daemons_that_hang_or_return_garbage_are_critical() {
 
 #[tokio::test]
 async fn only_the_end_of_a_large_docker_output_is_kept() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary folder");
     let text = "y".repeat(5_000_000);
     let head = [&[1, 0, 0, 0][..], &5_000_000_u32.to_be_bytes()].concat();
     let output = [b"HTTP/1.1 200 OK\r\ncontent-length: 5000008\r\n\r\n".to_vec(), head, text.into_bytes()].concat();
-    let answers = vec![http_answer(r#"{"Id":"e1"}"#), output, http_answer(r#"{"ExitCode":0}"#)];
-    let host = daemon(folder.path(), "flood", answers).await;
+    let responses = vec![http_answer(r#"{"Id":"e1"}"#), output, http_answer(r#"{"ExitCode":0}"#)];
+    let host = daemon(dir.path(), "flood", responses).await;
     let outcome = within(TIMEOUT, "docker", docker::run(&host, "web", &["true".to_owned()], 100)).await;
     assert_eq!(outcome.status, Status::Passing, "{}", outcome.output);
     assert!(outcome.output.ends_with(&"y".repeat(100)) && outcome.output.len() < 300, "{}", outcome.output.len());
@@ -226,7 +226,7 @@ async fn only_the_end_of_a_large_docker_output_is_kept() {
 #[tokio::test]
 async fn a_service_manager_that_hangs_or_returns_garbage_is_critical() {
     use std::os::unix::fs::PermissionsExt as _;
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary folder");
     for (name, text) in [
         ("hangs", "exec sleep 77"),
         ("floods", "head -c 5000000 /dev/zero | tr '\\0' y"),
@@ -234,7 +234,7 @@ async fn a_service_manager_that_hangs_or_returns_garbage_is_critical() {
         ("binary", "printf '\\377\\376active'"),
         ("silent", "exit 0"),
     ] {
-        let program = folder.path().join(name);
+        let program = dir.path().join(name);
         std::fs::write(&program, format!("#!/bin/sh\n{text}\n")).expect("written");
         std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("set");
         let limit = if name == "hangs" { SHORT } else { TIMEOUT };

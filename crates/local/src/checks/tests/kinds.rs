@@ -22,18 +22,18 @@ use super::*;
 use crate::{GrpcProbe, H2Probe, ServerCall, StandaloneCheckSpec};
 
 /// Returns a certificate for `localhost`, and TLS settings that trust it.
-fn identity(folder: &std::path::Path) -> (TlsAcceptor, CheckTls) {
-    let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).expect("a certificate");
-    let key = rustls_pki_types::PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+fn identity(dir: &std::path::Path) -> (TlsAcceptor, CheckTls) {
+    let created = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).expect("a certificate");
+    let key = rustls_pki_types::PrivateKeyDer::Pkcs8(created.signing_key.serialize_der().into());
     let mut config = rustls::ServerConfig::builder_with_provider(client::tls::provider())
         .with_safe_default_protocol_versions()
         .expect("versions")
         .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], key)
+        .with_single_cert(vec![created.cert.der().clone()], key)
         .expect("a matching key");
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    let ca = folder.join("ca.pem");
-    std::fs::write(&ca, made.cert.pem()).expect("written");
+    let ca = dir.join("ca.pem");
+    std::fs::write(&ca, created.cert.pem()).expect("written");
     let trusting = CheckTls::new(TlsSettings { ca_file: Some(ca), ..TlsSettings::default() });
     (TlsAcceptor::from(Arc::new(config)), trusting)
 }
@@ -46,8 +46,8 @@ async fn listen() -> (TcpListener, SocketAddr) {
 
 #[tokio::test]
 async fn https_verifies_certificates_unless_disabled() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let (acceptor, trusting) = identity(folder.path());
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let (acceptor, trusting) = identity(dir.path());
     let (listener, address) = listen().await;
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -146,16 +146,16 @@ async fn answer_grpc(stream: impl tokio::io::AsyncRead + tokio::io::AsyncWrite +
 
 #[tokio::test]
 async fn grpc_passes_only_when_serving() {
-    let ask = async |health| {
+    let send_request = async |health| {
         let target = format!("{}/web", grpc_server(health, None).await);
         let outcome = grpc::run(&GrpcProbe { target: target.clone(), tls: None }, &tls()).await;
         (outcome.status, outcome.output.replace(&target, "TARGET"))
     };
-    assert_eq!(ask(Health::State(1)).await, (Status::Passing, "gRPC check TARGET: success".to_owned()));
+    assert_eq!(send_request(Health::State(1)).await, (Status::Passing, "gRPC check TARGET: success".to_owned()));
     let not_serving = (Status::Critical, "gRPC TARGET serving status: NOT_SERVING".to_owned());
-    assert_eq!(ask(Health::State(2)).await, not_serving);
+    assert_eq!(send_request(Health::State(2)).await, not_serving);
     let refused = "rpc error: code = NotFound desc = unknown service".to_owned();
-    assert_eq!(ask(Health::Code("5")).await, (Status::Critical, refused));
+    assert_eq!(send_request(Health::Code("5")).await, (Status::Critical, refused));
     let probe = GrpcProbe { target: "nohost".to_owned(), tls: None };
     let text = "rpc error: code = Unavailable desc = connection error: desc = \"transport: Error while dialing dial tcp: \
                 address nohost: missing port in address\"";
@@ -164,8 +164,8 @@ async fn grpc_passes_only_when_serving() {
 
 #[tokio::test]
 async fn grpc_and_pings_go_over_tls() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let (acceptor, trusting) = identity(folder.path());
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let (acceptor, trusting) = identity(dir.path());
     let address = grpc_server(Health::State(1), Some(acceptor)).await;
     let local = format!("localhost:{}", address.port());
     let over_tls = Some(TlsChoice::default());
@@ -191,7 +191,7 @@ async fn daemon(request: Request<Incoming>, args: Arc<Mutex<Vec<String>>>) -> Ht
     let path = request.uri().path().to_owned();
     let body = request.into_body().collect().await.expect("a whole body").to_bytes();
     let args = || args.lock().expect("no test panics while it holds this");
-    let (status, answer) = match path.as_str() {
+    let (status, response) = match path.as_str() {
         "/containers/web/exec" => {
             let command: model::Json = serde_json::from_slice(&body).expect("JSON");
             *args() = serde_json::from_value(command["Cmd"].clone()).expect("a command");
@@ -209,13 +209,13 @@ async fn daemon(request: Request<Incoming>, args: Arc<Mutex<Vec<String>>>) -> Ht
         }
         _ => (404, br#"{"message":"No such container"}"#.to_vec()),
     };
-    HttpResponse::builder().status(status).body(Full::new(Bytes::from(answer))).expect("a valid answer")
+    HttpResponse::builder().status(status).body(Full::new(Bytes::from(response))).expect("a valid answer")
 }
 
 #[tokio::test]
 async fn docker_runs_the_program_in_the_container() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let path = folder.path().join("docker.sock");
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let path = dir.path().join("docker.sock");
     let listener = UnixListener::bind(&path).expect("a socket");
     let args = Arc::default();
     tokio::spawn(async move {
@@ -245,8 +245,8 @@ async fn docker_runs_the_program_in_the_container() {
 
 #[tokio::test]
 async fn the_service_manager_is_asked_for_the_state() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let program = folder.path().join("systemctl");
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let program = dir.path().join("systemctl");
     let script = "#!/bin/sh\n[ \"$1 $2\" = 'is-active --' ] || exit 9\necho \"$3\"\n[ \"$3\" = active ] || exit 3\n";
     std::fs::write(&program, script).expect("written");
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("made a program");
@@ -277,7 +277,7 @@ fn servers(remote: &Arc<Remote>) -> ServerCall {
             let Action::Read(options, query) = request.action else {
                 return Err(RequestError::new(ErrorKind::BadRequest, "not asked by an alias"));
             };
-            let answer = match query {
+            let response = match query {
                 Query::NodeChecks { node } => {
                     assert_eq!(&*node, "other");
                     let found = state.wait_for(|(index, _)| *index > options.min_index).await.expect("lives");
@@ -288,7 +288,7 @@ fn servers(remote: &Arc<Remote>) -> ServerCall {
                 }
                 _ => Answer::NodeServices(None),
             };
-            Ok(Response::Read(ReadMeta::default(), Body::Rows(answer)))
+            Ok(Response::Read(ReadMeta::default(), Body::Rows(response)))
         })
     })
 }
@@ -301,7 +301,7 @@ async fn an_alias_follows_a_service_of_another_node() {
         vec![Arc::new(HealthCheck { check_id, name: "db up".into(), service_id, status, ..HealthCheck::default() })]
     };
     let remote: Arc<Remote> = Arc::new(Remote::new((1, Vec::new())));
-    let settings = Settings { node: Node { node: "n1".into(), ..Node::default() }, ..Settings::default() };
+    let settings = LocalSettings { node: Node { node: "n1".into(), ..Node::default() }, ..LocalSettings::default() };
     let local = LocalAgent::open(settings, None, &[], &[], Some(servers(&remote))).await.expect("opens");
     let spec = r#"{"Name":"far","AliasNode":"other","AliasService":"db"}"#;
     let check_spec = serde_json::from_str(spec).expect("a test's own JSON");
@@ -327,7 +327,8 @@ async fn an_alias_follows_a_service_of_another_node() {
 async fn checks_behind_a_proxy_that_exposes_them_go_through_it() {
     let proxy = server(&["HTTP/1.1 200 OK\r\n\r\nthrough the proxy"]).await;
     let port: u16 = proxy.rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
-    let settings = Settings { expose_ports: port..=port, check_update_interval: Duration::ZERO, ..Settings::default() };
+    let settings =
+        LocalSettings { expose_ports: port..=port, check_update_interval: Duration::ZERO, ..LocalSettings::default() };
     let local = LocalAgent::open(settings, None, &[], &[], None).await.expect("opens");
     let register = async |json: &str| {
         let spec: ServiceSpec = serde_json::from_str(json).expect("a test's own JSON");
@@ -341,12 +342,12 @@ async fn checks_behind_a_proxy_that_exposes_them_go_through_it() {
     .await;
     let mut changes = local.watch();
     let mut until = async |wanted: &str| {
-        let told = async {
+        let reported = async {
             while !local.with_registry(|registry| registry.checks()["service:web"].check.output.contains(wanted)) {
                 changes.changed().await.expect("the agent lives");
             }
         };
-        tokio::time::timeout(TIMEOUT, told).await.unwrap_or_else(|_| panic!("never {wanted}"));
+        tokio::time::timeout(TIMEOUT, reported).await.unwrap_or_else(|_| panic!("never {wanted}"));
     };
     let exposed_port = || local.with_registry(|registry| registry.checks()["service:web"].check.exposed_port);
     until(&format!("HTTP GET http://{proxy}/up: 200 OK Output: through the proxy")).await;

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use super::{Outcome, http, script, tcp};
-use crate::{HttpProbe, LocalAgent, ServiceSpec, Settings, Source};
+use crate::{HttpProbe, LocalAgent, LocalSettings, ServiceSpec, Source};
 
 mod hostile;
 mod kinds;
@@ -17,15 +17,15 @@ mod kinds;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts a server that responds to consecutive connections with these texts. Returns its address.
-async fn server(answers: &'static [&'static str]) -> String {
+async fn server(responses: &'static [&'static str]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback can be bound");
     let address = listener.local_addr().expect("bound").to_string();
     tokio::spawn(async move {
-        for answer in answers.iter().cycle() {
+        for response in responses.iter().cycle() {
             let Ok((mut stream, _)) = listener.accept().await else { return };
             let mut request = [0; 4096];
             let _ = stream.read(&mut request).await;
-            let _ = stream.write_all(answer.as_bytes()).await;
+            let _ = stream.write_all(response.as_bytes()).await;
         }
     });
     address
@@ -45,7 +45,7 @@ fn tls() -> CheckTls {
 
 #[tokio::test]
 async fn http_statuses_become_states() {
-    for (answer, status, shown) in [
+    for (response, status, rendered) in [
         ("HTTP/1.1 204 No Content\r\n\r\n", Status::Passing, "204 No Content Output: "),
         (
             "HTTP/1.1 429 Too Many Requests\r\ncontent-length: 2\r\n\r\nno",
@@ -58,9 +58,9 @@ async fn http_statuses_become_states() {
             "500 Internal Server Error Output: efgh",
         ),
     ] {
-        let address = server(Box::leak(Box::new([answer]))).await;
+        let address = server(Box::leak(Box::new([response]))).await;
         let outcome = get(&format!("http://{address}/x"), 4).await;
-        assert_eq!(outcome, Outcome { status, output: format!("HTTP GET http://{address}/x: {shown}") });
+        assert_eq!(outcome, Outcome { status, output: format!("HTTP GET http://{address}/x: {rendered}") });
     }
 }
 
@@ -75,9 +75,9 @@ async fn http_redirects_are_followed_unless_disabled_and_not_without_end() {
     let outcome = get(&format!("http://{away}/"), 100).await;
     assert_eq!(outcome.status, Status::Critical);
     assert_eq!(outcome.output, format!("HTTP GET http://{away}/: 302 Found Output: "));
-    let circle = server(&["HTTP/1.1 302 Found\r\nlocation: /again\r\n\r\n"]).await;
-    let outcome = http::run(&following(format!("http://{circle}/")), &tls(), TIMEOUT, 100).await;
-    assert_eq!(outcome.output, format!("Get \"http://{circle}/\": stopped after 10 redirects"));
+    let cycle = server(&["HTTP/1.1 302 Found\r\nlocation: /again\r\n\r\n"]).await;
+    let outcome = http::run(&following(format!("http://{cycle}/")), &tls(), TIMEOUT, 100).await;
+    assert_eq!(outcome.output, format!("Get \"http://{cycle}/\": stopped after 10 redirects"));
 }
 
 #[tokio::test]
@@ -160,12 +160,12 @@ async fn a_slow_script_is_killed_with_its_children() {
 
 #[tokio::test]
 async fn results_reach_the_registry_and_aliases_follow() {
-    let settings = Settings {
+    let settings = LocalSettings {
         node: Node { node: "n1".into(), ..Node::default() },
         script_checks: true,
         local_script_checks: true,
         check_update_interval: Duration::ZERO,
-        ..Settings::default()
+        ..LocalSettings::default()
     };
     let local = LocalAgent::open(settings, None, &[], &[], None).await.expect("opens");
     let spec = |json: &str| serde_json::from_str::<ServiceSpec>(json).expect("a test's own JSON");

@@ -4,7 +4,7 @@ use config::{Tls, TlsProtocol};
 use tokio::net::TcpListener;
 
 use super::super::Role;
-use super::super::test_pki::Authority;
+use super::super::test_pki::TestCa;
 use super::*;
 
 fn agent(is_server: bool, internal_rpc: TlsProtocol, verify_server_hostname: bool) -> Arc<AgentTls> {
@@ -14,12 +14,12 @@ fn agent(is_server: bool, internal_rpc: TlsProtocol, verify_server_hostname: boo
     AgentTls::load(role, &settings).expect("usable files")
 }
 
-fn server(authority: &Authority, shown: &str) -> Arc<AgentTls> {
-    agent(true, authority.settings(Some(shown)), false)
+fn server(authority: &TestCa, presented: &str) -> Arc<AgentTls> {
+    agent(true, authority.settings(Some(presented)), false)
 }
 
-fn strict_server(authority: &Authority, shown: &str) -> Arc<AgentTls> {
-    agent(true, TlsProtocol { verify_incoming: true, ..authority.settings(Some(shown)) }, true)
+fn strict_server(authority: &TestCa, presented: &str) -> Arc<AgentTls> {
+    agent(true, TlsProtocol { verify_incoming: true, ..authority.settings(Some(presented)) }, true)
 }
 
 /// Outcome on both sides: whether the connection used TLS, or the error.
@@ -55,14 +55,14 @@ async fn handshake(called: &Arc<AgentTls>, caller: &Arc<AgentTls>) -> HandshakeO
 }
 
 fn assert_failed(met: HandshakeOutcome, caller: &str, called: &str) {
-    let (told_caller, told_called) = (met.caller.expect_err("no connection"), met.called.expect_err("no connection"));
-    assert!(told_caller.contains(caller), "the caller was told {told_caller:?}");
-    assert!(told_called.contains(called), "the called side was told {told_called:?}");
+    let (client_error, server_error) = (met.caller.expect_err("no connection"), met.called.expect_err("no connection"));
+    assert!(client_error.contains(caller), "the caller was told {client_error:?}");
+    assert!(server_error.contains(called), "the called side was told {server_error:?}");
 }
 
 #[tokio::test]
 async fn agents_with_and_without_tls_can_connect_unless_tls_is_required() {
-    let authority = Authority::new("the authority");
+    let authority = TestCa::new("the authority");
     authority.issue("one", "server.dc1.consul", 2090);
     let (with, without) = (server(&authority, "one"), AgentTls::off());
     for called in [&with, &without] {
@@ -70,10 +70,10 @@ async fn agents_with_and_without_tls_can_connect_unless_tls_is_required() {
             assert_eq!(handshake(called, caller).await.caller, Ok(0xC0));
         }
     }
-    let minds = agent(false, TlsProtocol { verify_outgoing: true, ..authority.settings(None) }, false);
-    assert_eq!(handshake(&with, &minds).await.caller, Ok(0xC0), "an authority is enough for a caller");
+    let verifying = agent(false, TlsProtocol { verify_outgoing: true, ..authority.settings(None) }, false);
+    assert_eq!(handshake(&with, &verifying).await.caller, Ok(0xC0), "an authority is enough for a caller");
     assert_failed(
-        handshake(&without, &minds).await,
+        handshake(&without, &verifying).await,
         "it has no certificate to speak TLS with",
         "this server has no cert_file",
     );
@@ -84,16 +84,16 @@ async fn agents_with_and_without_tls_can_connect_unless_tls_is_required() {
 
 #[tokio::test]
 async fn both_ends_are_told_what_is_wrong_with_a_certificate() {
-    let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
+    let (ours, theirs) = (TestCa::new("ours"), TestCa::new("theirs"));
     for authority in [&ours, &theirs] {
         authority.issue("good", "server.dc1.consul", 2090);
     }
     ours.issue("old", "server.dc1.consul", 2021);
     ours.issue("other", "server.dc2.consul", 2090);
     let called = strict_server(&ours, "good");
-    let caller = |authority: &Authority, shown| {
-        let shown = TlsProtocol { verify_outgoing: true, ..authority.settings(shown) };
-        agent(true, TlsProtocol { ca_file: Some(ours.path("ca.pem")), ..shown }, true)
+    let caller = |authority: &TestCa, presented| {
+        let presented = TlsProtocol { verify_outgoing: true, ..authority.settings(presented) };
+        agent(true, TlsProtocol { ca_file: Some(ours.path("ca.pem")), ..presented }, true)
     };
     assert_eq!(handshake(&called, &caller(&ours, Some("good"))).await.caller, Ok(0xC0));
     assert_failed(
@@ -129,7 +129,7 @@ async fn both_ends_are_told_what_is_wrong_with_a_certificate() {
 
 #[tokio::test]
 async fn a_client_with_a_certificate_of_the_same_authority_is_not_a_server() {
-    let authority = Authority::new("the authority");
+    let authority = TestCa::new("the authority");
     authority.issue("server", "server.dc1.consul", 2090);
     authority.issue("client", "client.dc1.consul", 2090);
     let called = strict_server(&authority, "server");
@@ -146,23 +146,23 @@ async fn a_client_with_a_certificate_of_the_same_authority_is_not_a_server() {
 
 #[tokio::test]
 async fn one_self_signed_certificate_serves_as_authority_and_as_certificate() {
-    let authority = Authority::new("all in one");
+    let authority = TestCa::new("all in one");
     let both = TlsProtocol { verify_incoming: true, verify_outgoing: true, ..authority.settings(Some("ca")) };
     let one = agent(true, both, true);
     let met = handshake(&one, &one).await;
     assert_eq!(met.caller, Ok(0xC0));
     assert_eq!(one.check_server(&met.called.expect("connected")), Ok(()));
-    let stranger = Authority::new("another");
-    let stranger =
-        agent(true, TlsProtocol { ca_file: Some(authority.path("ca.pem")), ..stranger.settings(Some("ca")) }, false);
-    let met = handshake(&one, &stranger).await;
+    let outsider = TestCa::new("another");
+    let outsider =
+        agent(true, TlsProtocol { ca_file: Some(authority.path("ca.pem")), ..outsider.settings(Some("ca")) }, false);
+    let met = handshake(&one, &outsider).await;
     met.caller.expect_err("whoever calls itself an authority");
     met.called.expect_err("is none because of that");
 }
 
 #[tokio::test]
 async fn with_verify_outgoing_nothing_goes_out_in_plain_text() {
-    let authority = Authority::new("the authority");
+    let authority = TestCa::new("the authority");
     for settings in [
         Tls { internal_rpc: TlsProtocol { verify_outgoing: true, ..authority.settings(None) }, ..Tls::default() },
         Tls { internal_rpc: TlsProtocol { verify_outgoing: true, ..TlsProtocol::default() }, ..Tls::default() },

@@ -30,7 +30,7 @@ const PAGE: usize = 500;
 /// Maximum number of pages.
 const PAGES_MAX: usize = 20;
 /// Maximum size of a response in bytes.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// Directory of the pod's service account.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Pod annotation with the port to join: a number, or the name of a port.
@@ -82,8 +82,8 @@ pub async fn addresses(pods: &KubernetesPods) -> Result<Vec<String>, String> {
     let (mut found, mut more) = (Vec::new(), String::new());
     for _ in 0..PAGES_MAX {
         let path = path(pods, &more);
-        let answer = tokio::time::timeout(TIMEOUT, ask(&api, &path)).await;
-        let list = answer.map_err(|_| format!("timed out waiting for the Kubernetes API at {}", api.server))??;
+        let response = tokio::time::timeout(TIMEOUT, send_query(&api, &path)).await;
+        let list = response.map_err(|_| format!("timed out waiting for the Kubernetes API at {}", api.server))??;
         found.extend(list["items"].as_array().into_iter().flatten().filter_map(|pod| address(pod, pods.host_network)));
         list["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut more);
         if more.is_empty() {
@@ -94,11 +94,11 @@ pub async fn addresses(pods: &KubernetesPods) -> Result<Vec<String>, String> {
 }
 
 fn path(pods: &KubernetesPods, more: &str) -> String {
-    let folder = match pods.namespace.as_str() {
+    let dir = match pods.namespace.as_str() {
         "" => "/api/v1/pods".to_owned(),
         namespace => format!("/api/v1/namespaces/{}/pods", encoded(namespace)),
     };
-    let mut path = format!("{folder}?limit={PAGE}");
+    let mut path = format!("{dir}?limit={PAGE}");
     for (key, value) in
         [("labelSelector", pods.label_selector.as_str()), ("fieldSelector", &pods.field_selector), ("continue", more)]
     {
@@ -174,8 +174,8 @@ fn of_file(path: &Path) -> Result<Api, String> {
         if let Some(data) = section[format!("{name}-data")].as_str() {
             return STANDARD.decode(data).map(Some).map_err(|_| wrong(&format!("{name}-data is not base64")));
         }
-        let folder = path.parent().unwrap_or(Path::new("."));
-        section[name].as_str().map(|file| read(&folder.join(file))).transpose()
+        let dir = path.parent().unwrap_or(Path::new("."));
+        section[name].as_str().map(|file| read(&dir.join(file))).transpose()
     };
     let server = cluster["server"].as_str().unwrap_or_default();
     let token = match (user["token"].as_str(), user["tokenFile"].as_str()) {
@@ -214,7 +214,7 @@ fn tls(api: &Api) -> Result<ClientConfig, String> {
     }
 }
 
-async fn ask(api: &Api, path: &str) -> Result<Json, String> {
+async fn send_query(api: &Api, path: &str) -> Result<Json, String> {
     let failed = |error: &dyn std::fmt::Display| format!("the Kubernetes API at {}: {error}", api.server);
     let host = api.server.host().ok_or_else(|| failed(&"it has no host name"))?.to_owned();
     if api.server.scheme_str() != Some("https") {
@@ -234,9 +234,10 @@ async fn ask(api: &Api, path: &str) -> Result<Json, String> {
         request = request.header("authorization", format!("Bearer {}", api.token));
     }
     let request = request.body(Empty::<Bytes>::new()).map_err(|error| failed(&error))?;
-    let answer = sender.send_request(request).await.map_err(|error| failed(&error))?;
-    let status = answer.status();
-    let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await.map_err(|error| failed(&error))?;
+    let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
+    let status = response.status();
+    let body =
+        Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(|error| failed(&error))?;
     connection.abort();
     let json: Json = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
     if status == StatusCode::OK {

@@ -17,9 +17,9 @@ fn pod(phase: &str, ready: &str, ip: &str, port: Option<&str>) -> Json {
 }
 
 /// Handles one connection after the other and returns the received requests.
-async fn serve(listener: TcpListener, acceptor: TlsAcceptor, answers: Vec<(u16, Json)>) -> Vec<String> {
+async fn serve(listener: TcpListener, acceptor: TlsAcceptor, responses: Vec<(u16, Json)>) -> Vec<String> {
     let mut asked = Vec::new();
-    for (status, body) in answers {
+    for (status, body) in responses {
         let (stream, _) = listener.accept().await.unwrap();
         let mut stream = acceptor.accept(stream).await.unwrap();
         let (mut request, mut buffer) = (Vec::new(), [0; 4096]);
@@ -38,7 +38,7 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor, answers: Vec<(u16, 
 }
 
 /// Returns the discovered addresses and the received requests.
-async fn outcome(pods: KubernetesPods, answers: Vec<(u16, Json)>) -> (Result<Vec<String>, String>, Vec<String>) {
+async fn outcome(pods: KubernetesPods, responses: Vec<(u16, Json)>) -> (Result<Vec<String>, String>, Vec<String>) {
     let key = rcgen::KeyPair::generate().unwrap();
     let parameters = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
     let certificate = parameters.self_signed(&key).unwrap();
@@ -46,9 +46,9 @@ async fn outcome(pods: KubernetesPods, answers: Vec<(u16, Json)>) -> (Result<Vec
     let private = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
     let server = server.with_no_client_auth().with_single_cert(vec![certificate.der().clone()], private).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("ca.pem"), certificate.pem()).unwrap();
-    let kubeconfig = folder.path().join("config");
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("ca.pem"), certificate.pem()).unwrap();
+    let kubeconfig = dir.path().join("config");
     let file = json!({
         "current-context": "c", "contexts": [{"name": "c", "context": {"cluster": "k", "user": "u"}}],
         "clusters": [{"name": "k", "cluster": {
@@ -57,7 +57,7 @@ async fn outcome(pods: KubernetesPods, answers: Vec<(u16, Json)>) -> (Result<Vec
         "users": [{"name": "u", "user": {"token": "secret"}}],
     });
     std::fs::write(&kubeconfig, file.to_string()).unwrap();
-    let serving = tokio::spawn(serve(listener, TlsAcceptor::from(Arc::new(server)), answers));
+    let serving = tokio::spawn(serve(listener, TlsAcceptor::from(Arc::new(server)), responses));
     let pods = KubernetesPods { kubeconfig: kubeconfig.display().to_string(), ..pods };
     let found = addresses(&pods).await;
     (found, serving.await.unwrap())

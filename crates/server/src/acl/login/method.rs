@@ -159,7 +159,8 @@ fn seconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> 
 }
 
 fn decode<T: DeserializeOwned + Default>(config: &Json, known: &[&[&str]]) -> Result<T, String> {
-    let wrong = |why: String| format!("Invalid Auth Method: error decoding config: 1 error(s) decoding:\n\n* {why}");
+    let wrong =
+        |reason: String| format!("Invalid Auth Method: error decoding config: 1 error(s) decoding:\n\n* {reason}");
     if config.is_null() {
         return Ok(T::default());
     }
@@ -172,8 +173,8 @@ fn decode<T: DeserializeOwned + Default>(config: &Json, known: &[&[&str]]) -> Re
     T::deserialize(config).map_err(|error| wrong(error.to_string()))
 }
 
-fn invalid(why: impl std::fmt::Display) -> String {
-    format!("Invalid Auth Method: {why}")
+fn invalid(reason: impl std::fmt::Display) -> String {
+    format!("Invalid Auth Method: {reason}")
 }
 
 impl Method {
@@ -293,8 +294,8 @@ fn kubernetes_method(config: KubernetesConfig) -> Result<Method, String> {
         return Err(invalid("Config.CACert is required"));
     }
     if !ca.contains("-----BEGIN CERTIFICATE-----") {
-        let why = "error parsing kubernetes ca cert: data does not contain any valid RSA or ECDSA certificates";
-        return Err(invalid(why));
+        let reason = "error parsing kubernetes ca cert: data does not contain any valid RSA or ECDSA certificates";
+        return Err(invalid(reason));
     }
     if token.is_empty() {
         return Err(invalid("Config.ServiceAccountJWT is required"));

@@ -133,15 +133,15 @@ pub(in super::super) fn put_auth_method(view: &View, given: &AclAuthMethod) -> R
 fn token_ttl(text: &str) -> Result<String, RequestError> {
     let nanos = if text.is_empty() { 0 } else { parse_nanos(text).map_err(|error| failed(error.to_string()))? };
     let ttl = Duration::from_nanos(nanos.unsigned_abs());
-    let shown = format!("{}{}", if nanos < 0 { "-" } else { "" }, format_duration(ttl));
+    let rendered = format!("{}{}", if nanos < 0 { "-" } else { "" }, format_duration(ttl));
     match nanos {
         0 => Ok(String::new()),
         _ if nanos < 0 || ttl < TOKEN_TTL_MIN => {
-            Err(failed(format!("MaxTokenTTL {shown} cannot be less than {}", format_duration(TOKEN_TTL_MIN))))
+            Err(failed(format!("MaxTokenTTL {rendered} cannot be less than {}", format_duration(TOKEN_TTL_MIN))))
         }
         _ if ttl > TOKEN_TTL_MAX => {
-            Err(failed(format!("MaxTokenTTL {shown} cannot be more than {}", format_duration(TOKEN_TTL_MAX))))
+            Err(failed(format!("MaxTokenTTL {rendered} cannot be more than {}", format_duration(TOKEN_TTL_MAX))))
         }
-        _ => Ok(shown),
+        _ => Ok(rendered),
     }
 }

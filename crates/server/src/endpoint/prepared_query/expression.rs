@@ -75,7 +75,7 @@ pub(super) fn fill(scope: &Scope<'_>, text: &str) -> Result<String, WrongText> {
     }
     filled.push_str(rest);
     match wrong {
-        Some(why) => Err(WrongText::Meaning(why)),
+        Some(reason) => Err(WrongText::Meaning(reason)),
         None => Ok(filled),
     }
 }
@@ -91,15 +91,15 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     /// Records a semantic error and returns a valid value, so that parsing can continue.
-    fn note(&mut self, why: String) -> Value {
-        self.wrong.get_or_insert(why);
+    fn note(&mut self, reason: String) -> Value {
+        self.wrong.get_or_insert(reason);
         Value::Number(0)
     }
 
     fn calculate(&mut self, a: Value, b: Value, operate: fn(i64, i64) -> Option<i64>) -> Value {
         let numbers = a.into_number().and_then(|a| Ok((a, b.into_number()?)));
         let result = numbers.and_then(|(a, b)| operate(a, b).ok_or_else(|| "divide by zero or overflow".to_owned()));
-        result.map_or_else(|why| self.note(why), Value::Number)
+        result.map_or_else(|reason| self.note(reason), Value::Number)
     }
 
     fn peek(&mut self) -> Option<char> {
@@ -186,10 +186,10 @@ impl Reader<'_> {
     }
 
     fn name(&mut self) -> Result<Value, WrongText> {
-        let place = self.place();
+        let location = self.location();
         let name = self.word(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '.' | '-' | '*'));
         if self.take('(') {
-            return self.call(&name, &place);
+            return self.call(&name, &location);
         }
         let text = match name.as_str() {
             "name.full" => self.scope.full,
@@ -197,12 +197,12 @@ impl Reader<'_> {
             "name.suffix" => self.scope.suffix,
             // Network segments are not supported.
             "agent.segment" => "",
-            _ => return Ok(self.note(format!("{place}: unknown variable accessed: {name}"))),
+            _ => return Ok(self.note(format!("{location}: unknown variable accessed: {name}"))),
         };
         Ok(Value::Text(text.to_owned()))
     }
 
-    fn call(&mut self, name: &str, place: &str) -> Result<Value, WrongText> {
+    fn call(&mut self, name: &str, location: &str) -> Result<Value, WrongText> {
         let mut arguments = Vec::new();
         if !self.take(')') {
             loop {
@@ -214,7 +214,7 @@ impl Reader<'_> {
             }
         }
         if name != "match" {
-            return Ok(self.note(format!("{place}: unknown function called: {name}")));
+            return Ok(self.note(format!("{location}: unknown function called: {name}")));
         }
         let count = arguments.len();
         match (arguments.pop(), count) {
@@ -222,15 +222,15 @@ impl Reader<'_> {
                 let text = |number| Value::Text((self.scope.group)(number).unwrap_or_default());
                 Ok(match argument.into_number().map(text) {
                     Ok(value) => value,
-                    Err(why) => self.note(why),
+                    Err(reason) => self.note(reason),
                 })
             }
-            _ => Ok(self.note(format!("{place}: match: expected 1 arguments, got {count}"))),
+            _ => Ok(self.note(format!("{location}: match: expected 1 arguments, got {count}"))),
         }
     }
 
     /// Returns the current line and column, starting at 1.
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         let before = &self.whole[..self.at];
         let line = before.matches('\n').count() + 1;
         // On later lines, columns start at 2, as in HIL.

@@ -15,7 +15,7 @@ pub struct FailOver {
     /// Token of the query, which replaces the caller's token, if it has one.
     pub token: Option<Token>,
     /// Targets in order.
-    pub places: Vec<FailoverDestination>,
+    pub destinations: Vec<FailoverDestination>,
 }
 
 /// Failover target.
@@ -32,8 +32,8 @@ pub enum FailoverDestination {
 #[must_use]
 pub fn fail_over(view: &View, executed: &ExecuteQuery, nearest: &[String]) -> Option<FailOver> {
     let mut service = resolve(view, &executed.id_or_name).ok()?.service;
-    let places = match service.sameness_group.as_str() {
-        "" => places(&service.failover, nearest),
+    let destinations = match service.sameness_group.as_str() {
+        "" => destinations(&service.failover, nearest),
         // The query was already executed for the first member.
         group => sameness::members(view, group).into_iter().skip(1).map(FailoverDestination::Peer).collect(),
     };
@@ -41,20 +41,20 @@ pub fn fail_over(view: &View, executed: &ExecuteQuery, nearest: &[String]) -> Op
     service.peer.clear();
     let wanted = ServeQuery { service, limit: executed.limit, seed: executed.seed };
     let token = own_token(view, &executed.id_or_name).cloned();
-    (!places.is_empty()).then_some(FailOver { wanted, token, places })
+    (!destinations.is_empty()).then_some(FailOver { wanted, token, destinations })
 }
 
 /// Returns the targets: either the nearest datacenters followed by the other configured ones that are known, or the
 /// configured targets without unknown datacenters.
-fn places(failover: &QueryFailover, nearest: &[String]) -> Vec<FailoverDestination> {
+fn destinations(failover: &QueryFailover, nearest: &[String]) -> Vec<FailoverDestination> {
     if let Some(targets) = &failover.targets {
-        let place = |target: &QueryTarget| match (target.peer.as_str(), &target.datacenter) {
+        let destination = |target: &QueryTarget| match (target.peer.as_str(), &target.datacenter) {
             ("", datacenter) => {
                 nearest.contains(datacenter).then(|| FailoverDestination::Datacenter(datacenter.clone()))
             }
             (peer, _) => Some(FailoverDestination::Peer(peer.to_owned())),
         };
-        return targets.iter().filter_map(place).collect();
+        return targets.iter().filter_map(destination).collect();
     }
     let count = usize::try_from(failover.nearest_n).unwrap_or(0).min(nearest.len());
     let (near, others) = nearest.split_at(count);
@@ -69,17 +69,17 @@ mod tests {
     #[test]
     fn the_nearest_targets_come_first_and_unknown_ones_are_skipped() {
         let nearest = ["dc3", "dc2", "dc4"].map(str::to_owned);
-        let names = |places: Vec<FailoverDestination>| {
-            let name = |place| match place {
+        let names = |destinations: Vec<FailoverDestination>| {
+            let name = |destination| match destination {
                 FailoverDestination::Datacenter(name) => name,
                 FailoverDestination::Peer(name) => format!("{name}.peer"),
             };
-            places.into_iter().map(name).collect::<Vec<_>>().join(" ")
+            destinations.into_iter().map(name).collect::<Vec<_>>().join(" ")
         };
         let chosen = |nearest_n, named: &[&str]| {
             let named = named.iter().map(|name| (*name).to_owned()).collect();
             let failover = QueryFailover { nearest_n, datacenters: Some(named), targets: None };
-            names(places(&failover, &nearest))
+            names(destinations(&failover, &nearest))
         };
         assert_eq!(chosen(0, &["dc1", "dc4", "dc9", "dc2"]), "dc4 dc2");
         assert_eq!(chosen(1, &["dc2", "dc3"]), "dc3 dc2");
@@ -89,6 +89,6 @@ mod tests {
         let targets =
             targets.map(|(datacenter, peer)| QueryTarget { datacenter: datacenter.into(), peer: peer.into() });
         let failover = QueryFailover { targets: Some(targets.to_vec()), ..QueryFailover::default() };
-        assert_eq!(names(places(&failover, &nearest)), "dc4 west.peer dc3");
+        assert_eq!(names(destinations(&failover, &nearest)), "dc4 west.peer dc3");
     }
 }

@@ -27,36 +27,36 @@ const HIDDEN: &str = "<hidden>";
 pub(super) fn list(view: &View, caller: &Caller) -> Answer {
     let is_listed = |query: &&Arc<PreparedQuery>| {
         let is_named = !query.name.is_empty() || query.is_template();
-        sees_tokens(caller) || (is_named && caller.allows(Resource::Query, &*query.name, Level::Read))
+        can_read_tokens(caller) || (is_named && caller.allows(Resource::Query, &*query.name, Level::Read))
     };
-    Answer::PreparedQueries(view.prepared_queries().filter(is_listed).map(|query| shown(caller, query)).collect())
+    Answer::PreparedQueries(view.prepared_queries().filter(is_listed).map(|query| redacted(caller, query)).collect())
 }
 
 /// Returns whether the caller can read the tokens of queries.
-fn sees_tokens(caller: &Caller) -> bool {
+fn can_read_tokens(caller: &Caller) -> bool {
     caller.allows(Resource::Acl, "", Level::Write)
 }
 
 /// Returns a query, with its token hidden if the caller cannot read it.
-fn shown(caller: &Caller, query: &Arc<PreparedQuery>) -> Arc<PreparedQuery> {
-    if query.token.secret().is_empty() || sees_tokens(caller) {
+fn redacted(caller: &Caller, query: &Arc<PreparedQuery>) -> Arc<PreparedQuery> {
+    if query.token.secret().is_empty() || can_read_tokens(caller) {
         return Arc::clone(query);
     }
     Arc::new(PreparedQuery { token: Token::new(HIDDEN), ..PreparedQuery::clone(query) })
 }
 
 /// Authorizes reading a query by its name. A query without a name can be read by anyone who knows its ID.
-fn check_sight(caller: &Caller, query: &PreparedQuery) -> Result<(), RequestError> {
+fn authorize_read(caller: &Caller, query: &PreparedQuery) -> Result<(), RequestError> {
     let is_named = !query.name.is_empty() || query.is_template();
     if is_named { caller.require(Resource::Query, &*query.name, Level::Read) } else { Ok(()) }
 }
 
 pub(super) fn get(view: &View, caller: &Caller, id: &str) -> Result<Answer, RequestError> {
-    check_id(id).map_err(|why| failed(format!("failed prepared query lookup: {why}")))?;
+    check_id(id).map_err(|reason| failed(format!("failed prepared query lookup: {reason}")))?;
     match view.prepared_query(id) {
         Some(query) => {
-            check_sight(caller, query)?;
-            Ok(Answer::PreparedQueries(vec![shown(caller, query)]))
+            authorize_read(caller, query)?;
+            Ok(Answer::PreparedQueries(vec![redacted(caller, query)]))
         }
         None => Err(not_found()),
     }
@@ -64,8 +64,8 @@ pub(super) fn get(view: &View, caller: &Caller, id: &str) -> Result<Answer, Requ
 
 pub(super) fn explain(view: &View, caller: &Caller, id_or_name: &str) -> Result<Answer, RequestError> {
     let query = Arc::new(resolve(view, id_or_name)?);
-    check_sight(caller, &query)?;
-    Ok(Answer::PreparedQueries(vec![shown(caller, &query)]))
+    authorize_read(caller, &query)?;
+    Ok(Answer::PreparedQueries(vec![redacted(caller, &query)]))
 }
 
 fn not_found() -> RequestError {
@@ -120,8 +120,9 @@ fn check_id(id: &str) -> Result<(), String> {
 /// Validates a change and returns its command.
 pub(super) fn prepare(view: &View, change: &QueryChange) -> Result<Command, RequestError> {
     let exists = |id: &str| {
-        check_id(id)
-            .map_err(|why| failed(format!("Prepared Query lookup failed: failed prepared query lookup: {why}")))?;
+        check_id(id).map_err(|reason| {
+            failed(format!("Prepared Query lookup failed: failed prepared query lookup: {reason}"))
+        })?;
         match view.prepared_query(id) {
             Some(_) => Ok(()),
             None => Err(failed(format!("Cannot modify non-existent prepared query: '{id}'"))),
@@ -141,14 +142,14 @@ pub(super) fn prepare(view: &View, change: &QueryChange) -> Result<Command, Requ
 }
 
 fn prepare_query(query: &PreparedQuery) -> Result<Command, RequestError> {
-    check(query).map_err(|why| failed(format!("Invalid prepared query: {why}")))?;
+    check(query).map_err(|reason| failed(format!("Invalid prepared query: {reason}")))?;
     if !query.session.is_empty() {
-        check_id(&query.session).map_err(|why| failed(format!("invalid session: {why}")))?;
+        check_id(&query.session).map_err(|reason| failed(format!("invalid session: {reason}")))?;
     }
     if query.is_template() {
         Template::compile(query)?
             .render(&query.name)
-            .map_err(|why| failed(format!("failed compiling template: {why}")))?;
+            .map_err(|reason| failed(format!("failed compiling template: {reason}")))?;
     }
     Ok(Command::PreparedQuery(query.clone()))
 }
@@ -195,7 +196,7 @@ fn check_ttl(ttl: &str) -> Result<(), String> {
     match parse_nanos(ttl) {
         Ok(nanos) if nanos < 0 => Err(format!("DNS TTL '{nanos}', must be >=0")),
         Ok(_) => Ok(()),
-        Err(why) => Err(format!("Bad DNS TTL '{ttl}': {why}")),
+        Err(reason) => Err(format!("Bad DNS TTL '{ttl}': {reason}")),
     }
 }
 
@@ -205,7 +206,7 @@ fn check_meta(meta: &TextMap) -> Result<(), String> {
     }
     for (key, value) in meta {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
-        let why = if key.is_empty() {
+        let reason = if key.is_empty() {
             "Key cannot be blank".to_owned()
         } else if !key.bytes().all(is_plain) {
             "Key contains invalid characters".to_owned()
@@ -216,7 +217,7 @@ fn check_meta(meta: &TextMap) -> Result<(), String> {
         } else {
             continue;
         };
-        return Err(format!("Couldn't load metadata pair ('{key}', '{value}'): {why}"));
+        return Err(format!("Couldn't load metadata pair ('{key}', '{value}'): {reason}"));
     }
     Ok(())
 }

@@ -20,14 +20,14 @@ impl<'a> Template<'a> {
     /// # Errors
     /// Returns an error if the template is invalid.
     pub(super) fn compile(query: &'a PreparedQuery) -> Result<Self, RequestError> {
-        let wrong = |why: String| failed(format!("failed compiling template: {why}"));
+        let wrong = |reason: String| failed(format!("failed compiling template: {reason}"));
         if query.template.kind != NAME_PREFIX_MATCH {
             return Err(wrong(format!("Bad Template.Type '{}'", query.template.kind)));
         }
         let text = &query.template.regexp;
         let regexp = match text.as_str() {
             "" => None,
-            _ => Some(pattern::compile(text).map_err(|why| wrong(format!("Bad Regexp: {why}")))?),
+            _ => Some(pattern::compile(text).map_err(|reason| wrong(format!("Bad Regexp: {reason}")))?),
         };
         Ok(Self { query, regexp })
     }
@@ -74,20 +74,20 @@ impl<'a> Template<'a> {
     }
 }
 
-fn fill_map(scope: &Scope<'_>, map: Option<&mut TextMap>, place: &str) -> Result<(), String> {
+fn fill_map(scope: &Scope<'_>, map: Option<&mut TextMap>, location: &str) -> Result<(), String> {
     for (key, text) in map.into_iter().flatten() {
-        fill_in(scope, text, &format!("{place}[{key}]"))?;
+        fill_in(scope, text, &format!("{location}[{key}]"))?;
     }
     Ok(())
 }
 
-fn fill_in(scope: &Scope<'_>, text: &mut String, place: &str) -> Result<(), String> {
+fn fill_in(scope: &Scope<'_>, text: &mut String, location: &str) -> Result<(), String> {
     match fill(scope, text) {
         Ok(filled) => {
             *text = filled;
             Ok(())
         }
-        Err(WrongText::Format) => Err(format!("Bad format '{text}' in {place}: parse error: syntax error")),
-        Err(WrongText::Meaning(why)) => Err(format!("Bad evaluation for '{text}' in {place}: {why}")),
+        Err(WrongText::Format) => Err(format!("Bad format '{text}' in {location}: parse error: syntax error")),
+        Err(WrongText::Meaning(reason)) => Err(format!("Bad evaluation for '{text}' in {location}: {reason}")),
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rand::Rng;
 
 use super::{CommandError, GossipCore, Output, Timer};
-use crate::limits::{QUERIES_MAX, QUERY_ANSWERS_MAX, QUERY_BYTES_MAX, QUERY_REMINDERS_MAX};
+use crate::limits::{QUERIES_MAX, QUERY_BYTES_MAX, QUERY_RESENDS_MAX, QUERY_RESPONSES_MAX};
 use crate::time::Time;
 use crate::wire::msgpack::Writer;
 use crate::wire::serf::{Query, QueryResponse, SerfMessage};
@@ -44,7 +44,7 @@ pub struct QueryResponses {
     /// Nodes that acknowledged the query.
     pub acks: Vec<String>,
     /// Responses by node.
-    pub answers: BTreeMap<String, Vec<u8>>,
+    pub responses: BTreeMap<String, Vec<u8>>,
 }
 
 /// Query in progress.
@@ -53,12 +53,12 @@ pub(super) struct PendingQuery {
     query: Query,
     wanted: usize,
     end: Time,
-    answers: QueryResponses,
+    responses: QueryResponses,
 }
 
 impl GossipCore {
     /// Sends a query to all members, including this node. [`Output::Answered`] returns the responses.
-    pub fn ask(&mut self, now: Time, question: QueryRequest) -> Result<QueryId, CommandError> {
+    pub fn send_query(&mut self, now: Time, question: QueryRequest) -> Result<QueryId, CommandError> {
         self.now = now;
         if self.asked.len() >= QUERIES_MAX {
             return Err(CommandError::TooManyQueries);
@@ -86,8 +86,8 @@ impl GossipCore {
         self.next_query += 1;
         let id = QueryId(self.next_query);
         let end = now + timeout;
-        let answers = QueryResponses { asked, ..QueryResponses::default() };
-        self.asked.insert(id, PendingQuery { query: query.clone(), wanted, end, answers });
+        let responses = QueryResponses { asked, ..QueryResponses::default() };
+        self.asked.insert(id, PendingQuery { query: query.clone(), wanted, end, responses });
         self.arm(timeout / 2, Timer::QueryAgain(id));
         self.arm(timeout, Timer::QueryEnd(id));
         self.queries.note(query.ltime, query.id, self.clocks.query.time());
@@ -106,26 +106,26 @@ impl GossipCore {
     pub(super) fn on_query_response(&mut self, response: QueryResponse) {
         let fits = |asked: &PendingQuery| asked.query.ltime == response.ltime && asked.query.id == response.id;
         let Some((&id, asked)) = self.asked.iter_mut().find(|(_, asked)| fits(asked)) else { return };
-        let answers = &mut asked.answers;
+        let responses = &mut asked.responses;
         if response.flags & 1 != 0 {
-            if answers.acks.len() < QUERY_ANSWERS_MAX && !answers.acks.contains(&response.from) {
-                answers.acks.push(response.from);
+            if responses.acks.len() < QUERY_RESPONSES_MAX && !responses.acks.contains(&response.from) {
+                responses.acks.push(response.from);
             }
-        } else if answers.answers.len() < QUERY_ANSWERS_MAX {
-            answers.answers.entry(response.from).or_insert(response.payload);
+        } else if responses.responses.len() < QUERY_RESPONSES_MAX {
+            responses.responses.entry(response.from).or_insert(response.payload);
         }
-        if answers.answers.len() >= asked.wanted {
+        if responses.responses.len() >= asked.wanted {
             self.end_query(id);
         }
     }
 
     /// Sends the query directly to members that have not acknowledged it after half of the timeout. Gossip reaches
     /// almost all members by then, and members that have received the query drop the duplicate.
-    pub(super) fn ask_again(&mut self, id: QueryId) {
+    pub(super) fn resend_query(&mut self, id: QueryId) {
         let Some(asked) = self.asked.get(&id) else { return };
-        let acks: BTreeSet<&str> = asked.answers.acks.iter().map(String::as_str).collect();
+        let acks: BTreeSet<&str> = asked.responses.acks.iter().map(String::as_str).collect();
         let silent = self.peers.values().filter(|peer| peer.swim.is_up() && !acks.contains(&*peer.name));
-        let silent: Vec<SocketAddr> = silent.map(|peer| peer.addr).take(QUERY_REMINDERS_MAX).collect();
+        let silent: Vec<SocketAddr> = silent.map(|peer| peer.addr).take(QUERY_RESENDS_MAX).collect();
         let message = SerfMessage::Query(asked.query.clone());
         for to in silent {
             self.send_serf(to, &message);
@@ -142,9 +142,9 @@ impl GossipCore {
     fn end_query(&mut self, id: QueryId) {
         if let Some(asked) = self.asked.remove(&id) {
             if self.vote.as_ref().is_some_and(|vote| *vote == id) {
-                self.count_votes(&asked.answers);
+                self.count_votes(&asked.responses);
             } else {
-                self.out.push(Output::Answered { query: id, answers: asked.answers });
+                self.out.push(Output::Answered { query: id, responses: asked.responses });
             }
         }
     }

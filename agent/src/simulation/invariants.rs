@@ -27,11 +27,11 @@ pub enum Op {
 
 /// A period in which a client held the lock.
 #[derive(Clone, Debug)]
-pub struct Hold {
+pub struct LockPeriod {
     /// Fencing token returned by the server.
     pub fencing_token: u64,
     /// Time of the request that acquired the lock.
-    pub asked: Duration,
+    pub requested_at: Duration,
     /// Time of its response.
     pub ended: Duration,
     /// Time before which no other session may acquire the lock.
@@ -42,7 +42,7 @@ pub struct Hold {
 #[derive(Clone, Debug)]
 pub struct WatchResponse {
     /// Time of the request.
-    pub asked: Duration,
+    pub requested_at: Duration,
     /// Time of the response.
     pub at: Duration,
     /// Index of the response.
@@ -59,11 +59,11 @@ pub struct History {
     /// Operations by pair of registers.
     pub pairs: Pairs,
     /// Periods in which the lock was held.
-    pub holds: Vec<Hold>,
+    pub holds: Vec<LockPeriod>,
     /// Numbers written to the watched key, with the time of the acknowledgment.
     pub counted: Vec<(u32, Duration)>,
     /// Responses of each watcher.
-    pub sights: BTreeMap<usize, Vec<WatchResponse>>,
+    pub watch_responses: BTreeMap<usize, Vec<WatchResponse>>,
     /// All pairs were read at the end.
     pub is_complete: bool,
 }
@@ -122,7 +122,7 @@ fn is_explained(mut calls: Vec<Call<Op>>) -> bool {
 
 /// Returns the part of a history that was known at a time.
 fn known_at(calls: &[Call<Op>], time: Duration) -> Vec<Call<Op>> {
-    let begun = calls.iter().filter(|call| call.began <= time).cloned();
+    let begun = calls.iter().filter(|call| call.started <= time).cloned();
     let cut = begun.map(|call| Call { ended: call.ended.filter(|ended| *ended <= time), ..call });
     cut.filter(|call| call.ended.is_some() || !matches!(call.operation, Op::GetBoth { .. })).collect()
 }
@@ -135,14 +135,14 @@ fn unexplained(calls: &[Call<Op>]) -> Option<String> {
     ends.sort();
     let end = ends.into_iter().find(|end| !is_explained(known_at(calls, *end)))?;
     let mut part = known_at(calls, end);
-    part.sort_by_key(|call| call.began);
-    let lines = part.iter().map(|call| format!("    {:?} to {:?}: {:?}", call.began, call.ended, call.operation));
+    part.sort_by_key(|call| call.started);
+    let lines = part.iter().map(|call| format!("    {:?} to {:?}: {:?}", call.started, call.ended, call.operation));
     Some(lines.collect::<Vec<_>>().join("\n"))
 }
 
 impl History {
-    /// Returns all violated guarantees. `calm` is the time after the last fault.
-    pub fn judge(&mut self, calm: Duration) -> Vec<String> {
+    /// Returns all violated guarantees. `heal` is the time after the last fault.
+    pub fn find_violations(&mut self, heal: Duration) -> Vec<String> {
         let mut broken = Vec::new();
         if !self.is_complete {
             broken.push("the last reads did not end".to_owned());
@@ -152,46 +152,50 @@ impl History {
                 broken.push(format!("{pair:?} is not linearizable:\n{part}"));
             }
         }
-        broken.extend(self.judge_locks());
-        for (watcher, sights) in &self.sights {
-            broken.extend(self.judge_watch(sights, calm).map(|what| format!("watcher {watcher}: {what}")));
+        broken.extend(self.check_locks());
+        for (watcher, watch_responses) in &self.watch_responses {
+            broken.extend(self.check_watch(watch_responses, heal).map(|what| format!("watcher {watcher}: {what}")));
         }
         broken
     }
 
     /// Checks that the lock never has two holders, that no session acquires it during the lock-delay, and that fencing
     /// tokens increase.
-    fn judge_locks(&mut self) -> Option<String> {
+    fn check_locks(&mut self) -> Option<String> {
         self.holds.sort_by_key(|hold| hold.fencing_token);
         self.holds.windows(2).find_map(|pair| {
             let [first, second] = pair else { return None };
             let is_early = second.ended < first.until;
             let is_same = first.fencing_token == second.fencing_token;
-            let is_back = second.ended < first.asked;
+            let is_back = second.ended < first.requested_at;
             (is_early || is_same || is_back)
                 .then(|| format!("the lock was given too early:\n    {first:?}\n    {second:?}"))
         })
     }
 
     /// Checks that values and indexes never decrease and that no change is missed.
-    fn judge_watch(&self, sights: &[WatchResponse], calm: Duration) -> Option<String> {
-        for pair in sights.windows(2) {
+    fn check_watch(&self, watch_responses: &[WatchResponse], heal: Duration) -> Option<String> {
+        for pair in watch_responses.windows(2) {
             let [before, after] = pair else { continue };
             if after.value < before.value || after.index < before.index {
                 return Some(format!("went back:\n    {before:?}\n    {after:?}"));
             }
         }
         for (value, at) in &self.counted {
-            if let Some(stale) = sights.iter().find(|sight| sight.asked > *at && sight.value < *value) {
+            if let Some(stale) =
+                watch_responses.iter().find(|response| response.requested_at > *at && response.value < *value)
+            {
                 return Some(format!("asked after {value} was acknowledged at {at:?}: {stale:?}"));
             }
         }
-        if let Some(wrong) = sights.iter().find(|sight| sight.index == 0 || sight.modified > sight.index) {
+        if let Some(wrong) =
+            watch_responses.iter().find(|response| response.index == 0 || response.modified > response.index)
+        {
             return Some(format!("an index that is too small: {wrong:?}"));
         }
-        self.counted.iter().filter(|(_, at)| *at > calm).find_map(|(value, at)| {
-            let noticed = sights.iter().find(|sight| sight.value >= *value);
-            let is_in_time = noticed.is_some_and(|sight| sight.at < *at + NOTICE_MAX);
+        self.counted.iter().filter(|(_, at)| *at > heal).find_map(|(value, at)| {
+            let noticed = watch_responses.iter().find(|response| response.value >= *value);
+            let is_in_time = noticed.is_some_and(|response| response.at < *at + NOTICE_MAX);
             (!is_in_time).then(|| format!("{value} was written at {at:?} and seen by {noticed:?}"))
         })
     }
@@ -205,24 +209,24 @@ mod tests {
     use super::*;
 
     /// Returns a random short history, linearizable or not, with some missing responses.
-    fn made(random: &mut SmallRng) -> Vec<Call<Op>> {
+    fn created(random: &mut SmallRng) -> Vec<Call<Op>> {
         let mut values = 0;
         let mut fresh = || {
             values += 1;
             values
         };
         let call = |_| {
-            let began = random.random_range(0..14);
-            let ended = Some(began + random.random_range(0..7)).filter(|_| random.random_range(0..3) > 0);
+            let started = random.random_range(0..14);
+            let ended = Some(started + random.random_range(0..7)).filter(|_| random.random_range(0..3) > 0);
             let slot = random.random_range(0..2);
             let mut some = || Some(random.random_range(0..6)).filter(|value| *value > 0);
-            let operation = match began % 4 {
+            let operation = match started % 4 {
                 0 => Op::Put { slot, value: Some(fresh()) },
                 1 => Op::GetBoth { seen: [some(), some()] },
                 2 => Op::Cas { slot, expected: some(), value: fresh(), done: ended.map(|ended| ended % 2 == 0) },
                 _ => Op::SetBoth { values: [fresh(), fresh()] },
             };
-            Call { began: Duration::from_secs(began), ended: ended.map(Duration::from_secs), operation }
+            Call { started: Duration::from_secs(started), ended: ended.map(Duration::from_secs), operation }
         };
         (0..7).map(call).collect()
     }
@@ -232,7 +236,7 @@ mod tests {
         let mut random = SmallRng::seed_from_u64(3);
         let mut good = 0;
         for _ in 0..20_000 {
-            let calls = made(&mut random);
+            let calls = created(&mut random);
             let verdict = is_linearizable(&calls, [None, None], step);
             assert_eq!(unexplained(&calls).is_none(), verdict, "{calls:?}");
             good += usize::from(verdict);

@@ -3,7 +3,7 @@
 use kube::Error;
 
 /// Returns the API server's message without the library's additions.
-pub fn sentence(error: &Error) -> String {
+pub fn error_message(error: &Error) -> String {
     match error {
         Error::Api(status) if !status.message.is_empty() => status.message.clone(),
         other => other.to_string(),
@@ -24,7 +24,7 @@ mod tests {
     #[test]
     fn server_messages_are_shown_and_only_refusals_are_final() {
         let error = |code: u16| Error::Api(Status::failure("quota exceeded", "Forbidden").with_code(code).boxed());
-        assert_eq!(sentence(&error(403)), "quota exceeded");
+        assert_eq!(error_message(&error(403)), "quota exceeded");
         for (code, expected) in
             [(400, true), (403, true), (404, true), (422, true), (409, false), (429, false), (500, false)]
         {

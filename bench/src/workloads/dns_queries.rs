@@ -3,7 +3,7 @@
 use anyhow::Result;
 use load::Dns;
 
-use super::{Settings, catalog, measure};
+use super::{WorkloadSettings, catalog, measure};
 use crate::cluster::Cluster;
 use crate::metric::Metrics;
 
@@ -12,7 +12,11 @@ pub(super) const CLIENTS: usize = 16;
 const A: u16 = 1;
 const SRV: u16 = 33;
 
-pub(super) async fn ask(cluster: &mut Cluster, settings: Settings, instances: usize) -> Result<Metrics> {
+pub(super) async fn send_queries(
+    cluster: &mut Cluster,
+    settings: WorkloadSettings,
+    instances: usize,
+) -> Result<Metrics> {
     let service = catalog::fill(cluster.only()?.http(), instances).await?;
     let mut metrics = Vec::new();
     for (name, kind) in [("A", A), ("SRV", SRV)] {

@@ -47,7 +47,7 @@ fn of_certificate(error: &CertificateError) -> String {
 }
 
 fn of_alert(alert: AlertDescription) -> String {
-    let told = match alert {
+    let explanation = match alert {
         AlertDescription::CertificateExpired => "the certificate of this agent has expired",
         AlertDescription::UnknownCA => "it does not know the authority of this agent's certificate",
         AlertDescription::CertificateRequired => "it wants a certificate; give this agent a cert_file and a key_file",
@@ -61,5 +61,5 @@ fn of_alert(alert: AlertDescription) -> String {
         }
         other => return format!("the peer aborted the handshake ({other:?})"),
     };
-    format!("the peer reports: {told}")
+    format!("the peer reports: {explanation}")
 }

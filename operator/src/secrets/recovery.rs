@@ -22,7 +22,8 @@ impl InUse {
     pub fn of(data: &Data) -> Self {
         let settings: Value =
             data.get(SECRET_FILE).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-        let text = |place: &str| settings.pointer(place)?.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
+        let text =
+            |pointer: &str| settings.pointer(pointer)?.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
         Self {
             gossip: text("/encrypt"),
             management: text("/acl/tokens/initial_management").or_else(|| text("/acl/tokens/replication")),

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-static TOLD: LazyLock<watch::Sender<bool>> = LazyLock::new(|| watch::Sender::new(false));
+static REQUESTED: LazyLock<watch::Sender<bool>> = LazyLock::new(|| watch::Sender::new(false));
 
 /// Starts to handle SIGTERM and SIGINT, which then no longer terminate the program.
 ///
@@ -20,13 +20,13 @@ pub fn listen() -> io::Result<()> {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
-        TOLD.send_replace(true);
+        REQUESTED.send_replace(true);
     });
     Ok(())
 }
 
 /// Completes when the program is asked to stop, or immediately if this has already happened.
-pub async fn told() {
+pub async fn requested() {
     // The sender is never dropped.
-    let _ = TOLD.subscribe().wait_for(|is_told| *is_told).await;
+    let _ = REQUESTED.subscribe().wait_for(|is_requested| *is_requested).await;
 }

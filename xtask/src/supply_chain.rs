@@ -36,10 +36,10 @@ pub fn stage(log: &Log) -> Result<()> {
 /// Runs `cargo xtask sbom`: writes `target/sbom/PROGRAM.cdx.json`.
 pub fn write_bills() -> Result<()> {
     let packages = packages()?;
-    let folder = tools::target_dir().join("sbom");
-    std::fs::create_dir_all(&folder)?;
+    let dir = tools::target_dir().join("sbom");
+    std::fs::create_dir_all(&dir)?;
     for program in PROGRAMS {
-        let path: PathBuf = folder.join(format!("{program}.cdx.json"));
+        let path: PathBuf = dir.join(format!("{program}.cdx.json"));
         std::fs::write(&path, bill(&packages, program)?)?;
         println!("  {}", path.display());
     }
@@ -108,7 +108,7 @@ fn reach(all: &BTreeMap<String, Package>, id: &str, seen: &mut BTreeSet<String>)
 /// Rules in `deny.toml`.
 #[derive(Debug)]
 struct Policy {
-    licences: Vec<String>,
+    licenses: Vec<String>,
     banned: Vec<String>,
 }
 
@@ -121,14 +121,14 @@ fn policy() -> Result<Policy> {
     };
     let banned = text.lines().filter_map(|line| line.trim().strip_prefix("{ name = \""));
     let banned = banned.filter_map(|rest| rest.split('"').next()).map(str::to_owned).collect();
-    Ok(Policy { licences: list("allow = [")?, banned })
+    Ok(Policy { licenses: list("allow = [")?, banned })
 }
 
 fn problems(packages: &BTreeMap<String, Package>, policy: &Policy) -> Vec<String> {
     let mut found = Vec::new();
     for package in packages.values() {
         let (name, version) = (&package.name, &package.version);
-        if !is_allowed(&package.license, &policy.licences) {
+        if !is_allowed(&package.license, &policy.licenses) {
             found.push(format!("{name} {version}: deny.toml does not allow its licence {:?}", package.license));
         }
         if package.source.as_deref().is_some_and(|source| !source.starts_with(REGISTRY)) {
@@ -176,12 +176,12 @@ fn one(words: &[&str], at: &mut usize, allowed: &[String]) -> bool {
         *at += 1;
         return is_met && is_closed;
     }
-    let mut licence = (*word).to_owned();
+    let mut license = (*word).to_owned();
     if let (Some(&"WITH"), Some(exception)) = (words.get(*at), words.get(*at + 1)) {
-        licence = format!("{licence} WITH {exception}");
+        license = format!("{license} WITH {exception}");
         *at += 2;
     }
-    allowed.contains(&licence)
+    allowed.contains(&license)
 }
 
 /// Returns the SBOM of a program in CycloneDX 1.5 format. The output is reproducible.
@@ -193,7 +193,7 @@ fn bill(packages: &BTreeMap<String, Package>, program: &str) -> Result<String> {
     let reference = |package: &Package| format!("pkg:cargo/{}@{}", package.name, package.version);
     let component = |id: &String| {
         let package = &packages[id];
-        let mut shown = json!({
+        let mut rendered = json!({
             "type": if *id == root { "application" } else { "library" },
             "bom-ref": reference(package),
             "name": package.name,
@@ -202,9 +202,9 @@ fn bill(packages: &BTreeMap<String, Package>, program: &str) -> Result<String> {
             "purl": reference(package),
         });
         if let Some(checksum) = checksums.get(&(package.name.clone(), package.version.clone())) {
-            shown["hashes"] = json!([{"alg": "SHA-256", "content": checksum}]);
+            rendered["hashes"] = json!([{"alg": "SHA-256", "content": checksum}]);
         }
-        shown
+        rendered
     };
     let dependencies = |id: &String| {
         let package = &packages[id];
@@ -265,7 +265,7 @@ mod tests {
         let packages = packages().expect("cargo metadata");
         assert!(packages.len() > 100);
         assert_eq!(problems(&packages, &policy().expect("deny.toml")), Vec::<String>::new());
-        let none = Policy { licences: vec!["ISC".to_owned()], banned: vec!["tokio".to_owned()] };
+        let none = Policy { licenses: vec!["ISC".to_owned()], banned: vec!["tokio".to_owned()] };
         let found = problems(&packages, &none).join("\n");
         assert!(found.contains("deny.toml bans it") && found.contains("does not allow its licence"));
         let bill: Value = serde_json::from_str(&bill(&packages, "agent").expect("a bill")).expect("JSON");
@@ -277,14 +277,14 @@ mod tests {
     #[test]
     fn the_image_has_no_shell_and_its_agent_no_root() {
         let text = crate::image::last_stage().expect("the Dockerfile");
-        let orders: Vec<&str> = text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
-        assert_eq!(orders[0], "FROM scratch");
+        let directives: Vec<&str> = text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
+        assert_eq!(directives[0], "FROM scratch");
         let copied: Vec<&&str> =
-            orders.iter().filter(|order| order.starts_with("COPY") || order.starts_with("ADD")).collect();
-        let folders = "COPY --chown=65532:65532 dist/folders/ /consul/";
-        assert_eq!(copied, [&"COPY dist/consul dist/consul-operator /bin/", &folders]);
-        assert!(!orders.iter().any(|order| order.starts_with("RUN")));
+            directives.iter().filter(|order| order.starts_with("COPY") || order.starts_with("ADD")).collect();
+        let dirs = "COPY --chown=65532:65532 dist/folders/ /consul/";
+        assert_eq!(copied, [&"COPY dist/consul dist/consul-operator /bin/", &dirs]);
+        assert!(!directives.iter().any(|order| order.starts_with("RUN")));
         // The entrypoint switches to user 65532 before it starts the agent.
-        assert!(orders.contains(&r#"ENTRYPOINT ["/bin/consul", "docker-entrypoint"]"#));
+        assert!(directives.contains(&r#"ENTRYPOINT ["/bin/consul", "docker-entrypoint"]"#));
     }
 }

@@ -14,10 +14,10 @@ use operator_api::backup::{ConsulBackup, ConsulBackupSchedule, ConsulBackupSpec,
 use operator_api::backup_schedule::{due, surplus, times};
 
 use super::work::is_over;
-use crate::refusal::{is_final, sentence};
+use crate::api_error::{error_message, is_final};
 use crate::resources::ResourceContext;
-use crate::resources::conditions::{Verdict, condition};
-use crate::resources::context::work;
+use crate::resources::conditions::{ConditionUpdate, condition};
+use crate::resources::context::run_controller;
 
 /// Label of a backup: the schedule that created it.
 const SCHEDULE: &str = "concord.dev/schedule";
@@ -31,14 +31,14 @@ const REFUSED: &str = "Refused";
 const NEVER: &str = "spec.schedule never matches any time";
 
 /// Runs the controller until the program is stopped.
-pub(super) async fn run(shell: Arc<ResourceContext>) {
-    let controller = Controller::new(shell.watched::<ConsulBackupSchedule>(), watcher::Config::default())
-        .owns(shell.watched::<ConsulBackup>(), watcher::Config::default());
-    work(controller, reconcile, shell).await;
+pub(super) async fn run(resources: Arc<ResourceContext>) {
+    let controller = Controller::new(resources.watched::<ConsulBackupSchedule>(), watcher::Config::default())
+        .owns(resources.watched::<ConsulBackup>(), watcher::Config::default());
+    run_controller(controller, reconcile, resources).await;
 }
 
-async fn reconcile(schedule: Arc<ConsulBackupSchedule>, shell: Arc<ResourceContext>) -> kube::Result<Requeue> {
-    let Some(schedule) = shell.fresh(&*schedule).await? else { return Ok(Requeue::await_change()) };
+async fn reconcile(schedule: Arc<ConsulBackupSchedule>, resources: Arc<ResourceContext>) -> kube::Result<Requeue> {
+    let Some(schedule) = resources.fresh(&*schedule).await? else { return Ok(Requeue::await_change()) };
     if schedule.metadata.deletion_timestamp.is_some() {
         return Ok(Requeue::await_change());
     }
@@ -48,28 +48,28 @@ async fn reconcile(schedule: Arc<ConsulBackupSchedule>, shell: Arc<ResourceConte
     let verdict = match times(&schedule.spec) {
         Ok(_) if schedule.spec.suspend => {
             new.next_time = None;
-            Verdict::no("Suspended", "no new backups are created")
+            ConditionUpdate::no("Suspended", "no new backups are created")
         }
         Ok(times) => {
-            let made = schedule.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
+            let created = schedule.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
             let passed = old.skipped_time.as_ref().or(old.last_time.as_ref());
-            let (slot, next) = due(&times, passed.and_then(|time| time.parse().ok()).unwrap_or(made), now);
+            let (slot, next) = due(&times, passed.and_then(|time| time.parse().ok()).unwrap_or(created), now);
             new.next_time = next.map(|time| time.to_string());
-            let backups = backups(&shell, &schedule).await?;
+            let backups = backups(&resources, &schedule).await?;
             let is_busy = last_status(&backups, &old).is_some_and(|status| !is_over(&status));
             match slot {
-                None if next.is_none() => Verdict::no("InvalidSchedule", NEVER),
-                Some(slot) if is_busy => skip(&shell, &schedule, slot, &backups, &mut new).await,
-                Some(slot) => make(&shell, &schedule, slot, &mut new).await?,
-                None => tidy(&shell, &schedule, &backups, &old).await?,
+                None if next.is_none() => ConditionUpdate::no("InvalidSchedule", NEVER),
+                Some(slot) if is_busy => skip(&resources, &schedule, slot, &backups, &mut new).await,
+                Some(slot) => make(&resources, &schedule, slot, &mut new).await?,
+                None => tidy(&resources, &schedule, &backups, &old).await?,
             }
         }
-        Err(error) => Verdict::no("InvalidSchedule", error),
+        Err(error) => ConditionUpdate::no("InvalidSchedule", error),
     };
     let generation = schedule.metadata.generation.unwrap_or_default();
     new.conditions = vec![condition("Ready", &verdict, &old.conditions, generation, &now.to_string())];
     if new != old {
-        shell.write_status(&schedule, &new).await?;
+        resources.write_status(&schedule, &new).await?;
     }
     let next: Option<Timestamp> = new.next_time.as_ref().and_then(|time| time.parse().ok());
     let sleep = if verdict.reason == REFUSED { RETRY } else { SLEEP_MAX };
@@ -79,12 +79,12 @@ async fn reconcile(schedule: Arc<ConsulBackupSchedule>, shell: Arc<ResourceConte
 
 /// Creates the backup for a scheduled time. Its name contains the time, so it is created only once.
 async fn make(
-    shell: &ResourceContext,
+    resource_context: &ResourceContext,
     schedule: &ConsulBackupSchedule,
     slot: Timestamp,
     status: &mut ScheduleStatus,
-) -> kube::Result<Verdict> {
-    let backups: Api<ConsulBackup> = shell.beside(schedule);
+) -> kube::Result<ConditionUpdate> {
+    let backups: Api<ConsulBackup> = resource_context.api_in_namespace_of(schedule);
     let name = format!("{}-{}", schedule.name_any(), slot.as_second() / 60);
     let spec = ConsulBackupSpec {
         cluster: schedule.spec.cluster.clone(),
@@ -99,50 +99,50 @@ async fn make(
     match backups.create(&PostParams::default(), &backup).await {
         Err(kube::Error::Api(status)) if status.is_already_exists() => {}
         Err(error) if is_final(&error) => {
-            let text = format!("Kubernetes refuses ConsulBackup {name}: {}", sentence(&error));
+            let text = format!("Kubernetes refuses ConsulBackup {name}: {}", error_message(&error));
             if status.conditions.iter().all(|condition| condition.message != text) {
-                shell.event(schedule, EventType::Warning, REFUSED, &text).await;
+                resource_context.event(schedule, EventType::Warning, REFUSED, &text).await;
             }
-            return Ok(Verdict::no(REFUSED, text));
+            return Ok(ConditionUpdate::no(REFUSED, text));
         }
         other => drop(other?),
     }
     status.last_time = Some(slot.to_string());
     status.last_backup.clone_from(&name);
     status.skipped_time = None;
-    Ok(Verdict::yes("Scheduled", format!("created {name}")))
+    Ok(ConditionUpdate::yes("Scheduled", format!("created {name}")))
 }
 
 /// Skips a scheduled time, because the previous backup is still running.
 async fn skip(
-    shell: &ResourceContext,
+    resources: &ResourceContext,
     schedule: &ConsulBackupSchedule,
     slot: Timestamp,
     backups: &[ConsulBackup],
     status: &mut ScheduleStatus,
-) -> Verdict {
+) -> ConditionUpdate {
     status.skipped_time = Some(slot.to_string());
     let verdict = waiting(status, &last_status(backups, status).unwrap_or_default());
-    shell.event(schedule, EventType::Warning, verdict.reason, &verdict.message).await;
+    resources.event(schedule, EventType::Warning, verdict.reason, &verdict.message).await;
     verdict
 }
 
 /// Returns the status of a schedule while its last backup is still running.
-fn waiting(status: &ScheduleStatus, last: &WorkStatus) -> Verdict {
-    let why = last.conditions.iter().find(|it| it.type_ == "Complete" && !it.message.is_empty());
-    let why = why.map(|condition| format!(" ({})", condition.message)).unwrap_or_default();
+fn waiting(status: &ScheduleStatus, last: &WorkStatus) -> ConditionUpdate {
+    let reason = last.conditions.iter().find(|it| it.type_ == "Complete" && !it.message.is_empty());
+    let reason = reason.map(|condition| format!(" ({})", condition.message)).unwrap_or_default();
     match &status.skipped_time {
         Some(time) => {
-            let text = format!("skipped the backup at {time}: {} is still running{why}", status.last_backup);
-            Verdict::no("BackupSkipped", text)
+            let text = format!("skipped the backup at {time}: {} is still running{reason}", status.last_backup);
+            ConditionUpdate::no("BackupSkipped", text)
         }
-        None => Verdict::yes("Scheduled", format!("{} is being made", status.last_backup)),
+        None => ConditionUpdate::yes("Scheduled", format!("{} is being made", status.last_backup)),
     }
 }
 
 /// Returns the backups that the schedule created.
-async fn backups(shell: &ResourceContext, schedule: &ConsulBackupSchedule) -> kube::Result<Vec<ConsulBackup>> {
-    let api: Api<ConsulBackup> = shell.beside(schedule);
+async fn backups(resources: &ResourceContext, schedule: &ConsulBackupSchedule) -> kube::Result<Vec<ConsulBackup>> {
+    let api: Api<ConsulBackup> = resources.api_in_namespace_of(schedule);
     let query = ListParams::default().labels(&format!("{SCHEDULE}={}", schedule.name_any()));
     Ok(api.list(&query).await?.items)
 }
@@ -155,12 +155,12 @@ fn last_status(backups: &[ConsulBackup], status: &ScheduleStatus) -> Option<Work
 
 /// Deletes surplus backups and returns the status of the last one.
 async fn tidy(
-    shell: &ResourceContext,
+    resources: &ResourceContext,
     schedule: &ConsulBackupSchedule,
     backups: &[ConsulBackup],
     status: &ScheduleStatus,
-) -> kube::Result<Verdict> {
-    let api: Api<ConsulBackup> = shell.beside(schedule);
+) -> kube::Result<ConditionUpdate> {
+    let api: Api<ConsulBackup> = resources.api_in_namespace_of(schedule);
     for name in surplus(backups, schedule.spec.keep as usize) {
         match api.delete(&name, &DeleteParams::default()).await {
             Err(kube::Error::Api(status)) if status.is_not_found() => {}
@@ -170,12 +170,12 @@ async fn tidy(
     match last_status(backups, status) {
         Some(last) if !is_over(&last) => return Ok(waiting(status, &last)),
         Some(last) if last.phase == "Failed" => {}
-        _ => return Ok(Verdict::yes("Scheduled", "waiting for the next scheduled time")),
+        _ => return Ok(ConditionUpdate::yes("Scheduled", "waiting for the next scheduled time")),
     }
-    let said = status.conditions.iter().any(|condition| condition.reason == "BackupFailed");
+    let printed = status.conditions.iter().any(|condition| condition.reason == "BackupFailed");
     let text = format!("{} failed", status.last_backup);
-    if !said {
-        shell.event(schedule, EventType::Warning, "BackupFailed", &text).await;
+    if !printed {
+        resources.event(schedule, EventType::Warning, "BackupFailed", &text).await;
     }
-    Ok(Verdict::no("BackupFailed", text))
+    Ok(ConditionUpdate::no("BackupFailed", text))
 }

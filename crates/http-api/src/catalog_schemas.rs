@@ -185,7 +185,7 @@ pub static DEFINITION: Struct = Struct {
     ],
     opaque: true,
     finish: Some(|definition| {
-        let mut shown = Map::new();
+        let mut rendered = Map::new();
         for field in DEFINITION.fields {
             let Some(value) = definition.remove(field.name).filter(|value| !is_zero(value)) else { continue };
             let is_text = matches!(field.name, "Interval" | "Timeout" | "DeregisterCriticalServiceAfter");
@@ -193,9 +193,9 @@ pub static DEFINITION: Struct = Struct {
                 Some(nanos) if is_text => format_duration(Duration::from_nanos(nanos)).into(),
                 _ => value,
             };
-            shown.insert(field.name.to_owned(), value);
+            rendered.insert(field.name.to_owned(), value);
         }
-        *definition = shown;
+        *definition = rendered;
     }),
 };
 
@@ -239,8 +239,8 @@ pub static PROXY: Struct = Struct {
     ],
     opaque: true,
     finish: Some(|proxy| {
-        if let Value::Object(shown) = model::shown_proxy(Value::Object(std::mem::take(proxy))) {
-            *proxy = shown;
+        if let Value::Object(rendered) = model::proxy_json(Value::Object(std::mem::take(proxy))) {
+            *proxy = rendered;
         }
     }),
 };
@@ -345,13 +345,13 @@ pub static CONNECT: Struct = Struct {
 
 /// Sorts the fields and removes empty ones.
 fn normalize_fields(object: &mut Map<String, Value>, fields: &[super::decode::Field]) {
-    let mut shown = Map::new();
+    let mut rendered = Map::new();
     for field in fields {
         if let Some(value) = object.remove(field.name).filter(|value| !is_zero(value)) {
-            shown.insert(field.name.to_owned(), value);
+            rendered.insert(field.name.to_owned(), value);
         }
     }
-    *object = shown;
+    *object = rendered;
 }
 
 fn is_zero(value: &Value) -> bool {

@@ -4,11 +4,11 @@
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use super::Breach;
+use super::Violation;
 use crate::tools;
 
 /// Allowed dependencies between the project's crates. They only point to lower layers.
-const ARROWS: &[(&str, &[&str])] = &[
+const ALLOWED: &[(&str, &[&str])] = &[
     (
         "agent",
         &[
@@ -173,28 +173,28 @@ const PURE: &[&str] =
 /// Dependencies that pure crates must not have.
 const IMPURE: &[&str] = &["tokio", "hyper", "axum", "socket2", "openraft", "kube", "sled", "reqwest"];
 
-pub(super) fn check() -> Result<Vec<Breach>> {
+pub(super) fn check() -> Result<Vec<Violation>> {
     let text = tools::run(tools::cargo().args(["metadata", "--no-deps", "--format-version", "1", "--offline"]))?;
     let metadata: Value = serde_json::from_str(&text).context("cargo metadata")?;
     let packages = metadata["packages"].as_array().context("cargo metadata has no packages")?;
     let ours: Vec<&str> = packages.iter().filter_map(|package| package["name"].as_str()).collect();
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for package in packages {
         let name = package["name"].as_str().unwrap_or_default();
-        let Some((_, allowed)) = ARROWS.iter().find(|(crate_name, _)| *crate_name == name) else {
-            breaches.push(format!("{name}: no row in xtask/src/tidy/arrows.rs says what it may use"));
+        let Some((_, allowed)) = ALLOWED.iter().find(|(crate_name, _)| *crate_name == name) else {
+            violations.push(format!("{name}: no row in xtask/src/tidy/dependencies.rs says what it may use"));
             continue;
         };
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
             let used = dependency["name"].as_str().unwrap_or_default();
             let only_tests = dependency["kind"].as_str() == Some("dev");
             if ours.contains(&used) && !allowed.contains(&used) && used != name {
-                breaches.push(format!("{name} -> {used}: this arrow does not exist in ARCHITECTURE.md"));
+                violations.push(format!("{name} -> {used}: this arrow does not exist in ARCHITECTURE.md"));
             }
             if PURE.contains(&name) && IMPURE.contains(&used) && !only_tests {
-                breaches.push(format!("{name} is pure and must not depend on {used}"));
+                violations.push(format!("{name} is pure and must not depend on {used}"));
             }
         }
     }
-    Ok(breaches)
+    Ok(violations)
 }

@@ -6,7 +6,7 @@ use local::{CheckSpec, StandaloneCheckSpec};
 use model::{ServiceId, Token};
 use serde::Deserialize;
 
-use crate::catalog_shapes::{LOCALITY, PORTS, PROXY, TAGGED_ADDRESSES};
+use crate::catalog_schemas::{LOCALITY, PORTS, PROXY, TAGGED_ADDRESSES};
 use crate::decode::{Shape, Struct, alias, field};
 
 /// `/v1/agent/service/register`

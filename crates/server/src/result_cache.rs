@@ -13,7 +13,7 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use state::Watches;
 
-use crate::limits::{SHARED_ANSWERS_MAX, SHARED_BYTES_MAX, SHARED_ROW_BYTES};
+use crate::limits::{CACHED_RESULTS_MAX, SHARED_BYTES_MAX, SHARED_ROW_BYTES};
 use crate::request::{Answer, Body, Form, Page, Query, RequestError};
 
 const SHARDS: usize = 16;
@@ -42,7 +42,7 @@ pub(crate) struct QueryResult {
 }
 
 struct CachedEvaluation {
-    made: QueryResult,
+    result: QueryResult,
     watches: Watches,
     /// Reserved size, released when the result is dropped.
     _budget: SizeGuard,
@@ -51,7 +51,7 @@ struct CachedEvaluation {
 /// Cache entry of a query.
 #[derive(Default)]
 pub(crate) struct Slot {
-    kept: ArcSwapOption<CachedEvaluation>,
+    cached: ArcSwapOption<CachedEvaluation>,
     /// Held during an evaluation, so that concurrent equal queries wait for its result.
     evaluating: Mutex<()>,
 }
@@ -104,22 +104,22 @@ impl Shared {
         if let Some(slot) = shard.read().unwrap_or_else(PoisonError::into_inner).get(key) {
             return Arc::clone(slot);
         }
-        let is_enough = |answers| answers < SHARED_ANSWERS_MAX / SHARDS;
+        let is_enough = |responses| responses < CACHED_RESULTS_MAX / SHARDS;
         if !is_enough(shard.read().unwrap_or_else(PoisonError::into_inner).len()) {
-            make_room(shard, is_enough);
+            evict(shard, is_enough);
         }
         let mut map = shard.write().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(map.entry(key.clone()).or_default())
     }
 
     /// Returns whether a response of this size can be cached, after evicting others.
-    fn has_room(&self, bytes: usize) -> bool {
+    fn has_capacity(&self, bytes: usize) -> bool {
         let fits = || self.bytes() + bytes <= SHARED_BYTES_MAX;
         for shard in &self.shards {
             if fits() {
                 break;
             }
-            make_room(shard, |_| fits());
+            evict(shard, |_| fits());
         }
         fits()
     }
@@ -130,27 +130,27 @@ impl Shared {
         slot: &Slot,
         evaluate: impl FnOnce() -> Result<(QueryResult, Watches), RequestError>,
     ) -> Result<QueryResult, RequestError> {
-        if let Some(made) = slot.fresh() {
-            return Ok(made);
+        if let Some(result) = slot.fresh() {
+            return Ok(result);
         }
         let _one_at_a_time = slot.evaluating.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(made) = slot.fresh() {
-            return Ok(made);
+        if let Some(result) = slot.fresh() {
+            return Ok(result);
         }
-        slot.kept.store(None);
-        let (made, watches) = evaluate()?;
-        let bytes = made.bytes();
-        if self.has_room(bytes) {
+        slot.cached.store(None);
+        let (result, watches) = evaluate()?;
+        let bytes = result.bytes();
+        if self.has_capacity(bytes) {
             self.bytes.fetch_add(bytes, Ordering::Relaxed);
             let budget = SizeGuard { bytes, total: Arc::clone(&self.bytes) };
-            slot.kept.store(Some(Arc::new(CachedEvaluation { made: made.clone(), watches, _budget: budget })));
+            slot.cached.store(Some(Arc::new(CachedEvaluation { result: result.clone(), watches, _budget: budget })));
         }
-        Ok(made)
+        Ok(result)
     }
 }
 
 /// Evicts entries that no query is using: outdated ones first, and then all of them if necessary.
-fn make_room(shard: &Shard, is_enough: impl Fn(usize) -> bool) {
+fn evict(shard: &Shard, is_enough: impl Fn(usize) -> bool) {
     let mut map = shard.write().unwrap_or_else(PoisonError::into_inner);
     map.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.is_fresh());
     if !is_enough(map.len()) {
@@ -160,12 +160,12 @@ fn make_room(shard: &Shard, is_enough: impl Fn(usize) -> bool) {
 
 impl Slot {
     fn is_fresh(&self) -> bool {
-        self.kept.load().as_ref().is_some_and(|kept| kept.watches.are_fresh())
+        self.cached.load().as_ref().is_some_and(|cached| cached.watches.are_fresh())
     }
 
     fn fresh(&self) -> Option<QueryResult> {
-        let kept = self.kept.load();
-        kept.as_ref().filter(|kept| kept.watches.are_fresh()).map(|kept| kept.made.clone())
+        let cached = self.cached.load();
+        cached.as_ref().filter(|cached| cached.watches.are_fresh()).map(|cached| cached.result.clone())
     }
 }
 

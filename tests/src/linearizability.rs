@@ -13,7 +13,7 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub struct Call<O> {
     /// Start time, on a clock shared by all clients.
-    pub began: Duration,
+    pub started: Duration,
     /// Time of the response; `None` if there was none or an error, so that the operation may or may not have been
     /// executed.
     pub ended: Option<Duration>,
@@ -29,7 +29,7 @@ pub fn is_linearizable<O: PartialEq, S: Clone + Eq + Hash>(
     step: impl Fn(&S, &O) -> Option<S>,
 ) -> bool {
     let mut order: Vec<&Call<O>> = calls.iter().collect();
-    order.sort_by_key(|call| call.began);
+    order.sort_by_key(|call| call.started);
     let wanted = order.iter().filter(|call| call.ended.is_some()).count();
     let twins: Vec<Option<usize>> = (0..order.len()).map(|at| twin(&order, at)).collect();
     let mut seen: HashSet<(Done, S)> = HashSet::new();
@@ -107,7 +107,7 @@ impl Done {
         let mut limit = Duration::MAX;
         let mut next = Vec::new();
         for (at, call) in order.iter().enumerate().skip(self.first) {
-            if call.began > limit {
+            if call.started > limit {
                 break;
             }
             if !self.has(at) {
@@ -116,7 +116,7 @@ impl Done {
             }
         }
         // An operation that was added before the limit was known may have started after it.
-        next.retain(|at| order[*at].began <= limit);
+        next.retain(|at| order[*at].started <= limit);
         next
     }
 }
@@ -144,24 +144,24 @@ mod tests {
         }
     }
 
-    fn made(calls: &[(u64, Option<u64>, Op)]) -> Vec<Call<Op>> {
-        let call = |(began, ended, operation): &(u64, Option<u64>, Op)| Call {
-            began: Duration::from_secs(*began),
+    fn created(calls: &[(u64, Option<u64>, Op)]) -> Vec<Call<Op>> {
+        let call = |(started, ended, operation): &(u64, Option<u64>, Op)| Call {
+            started: Duration::from_secs(*started),
             ended: ended.map(Duration::from_secs),
             operation: *operation,
         };
         calls.iter().map(call).collect()
     }
 
-    fn judge(calls: &[(u64, Option<u64>, Op)]) -> bool {
-        is_linearizable(&made(calls), 0, step)
+    fn check_history(calls: &[(u64, Option<u64>, Op)]) -> bool {
+        is_linearizable(&created(calls), 0, step)
     }
 
     /// Solves the same problem by trying every order.
     fn has_order(left: &[Call<Op>], state: u32) -> bool {
         let limit = left.iter().filter_map(|call| call.ended).min();
         let Some(limit) = limit else { return true };
-        (0..left.len()).filter(|at| left[*at].began <= limit).any(|at| {
+        (0..left.len()).filter(|at| left[*at].started <= limit).any(|at| {
             let mut rest = left.to_vec();
             let call = rest.remove(at);
             step(&state, &call.operation).is_some_and(|after| has_order(&rest, after))
@@ -174,12 +174,12 @@ mod tests {
         let mut good = 0;
         for _ in 0..20_000 {
             let call = |_| {
-                let began = random.random_range(0..12);
-                let ended = Some(began + random.random_range(0..6)).filter(|_| random.random_range(0..5) > 1);
+                let started = random.random_range(0..12);
+                let ended = Some(started + random.random_range(0..6)).filter(|_| random.random_range(0..5) > 1);
                 let value = random.random_range(0..3);
-                (began, ended, [Op::Write(value), Op::Read(value), Op::NotFrom(value)][random.random_range(0..3)])
+                (started, ended, [Op::Write(value), Op::Read(value), Op::NotFrom(value)][random.random_range(0..3)])
             };
-            let calls = made(&(0..6).map(call).collect::<Vec<_>>());
+            let calls = created(&(0..6).map(call).collect::<Vec<_>>());
             let verdict = is_linearizable(&calls, 0, step);
             assert_eq!(verdict, has_order(&calls, 0), "{calls:?}");
             good += usize::from(verdict);
@@ -190,16 +190,22 @@ mod tests {
     #[test]
     fn only_linearizable_histories_are_accepted() {
         use Op::{Read, Write};
-        assert!(judge(&[(0, Some(1), Write(1)), (2, Some(3), Read(1))]));
-        assert!(!judge(&[(0, Some(1), Write(1)), (2, Some(3), Read(0))]), "a stale read");
-        assert!(judge(&[(0, Some(5), Write(1)), (1, Some(2), Read(0)), (3, Some(4), Read(1))]));
-        assert!(judge(&[(0, Some(5), Write(1)), (1, Some(2), Read(1)), (3, Some(4), Read(1))]));
-        assert!(!judge(&[(0, Some(5), Write(1)), (1, Some(2), Read(1)), (3, Some(4), Read(0))]), "back in time");
-        assert!(judge(&[(0, None, Write(1)), (7, Some(8), Read(0)), (9, Some(10), Read(1))]), "it came late");
-        assert!(judge(&[(0, None, Write(1)), (7, Some(8), Read(0))]), "it never came");
-        assert!(!judge(&[(7, Some(8), Read(1)), (9, None, Write(1))]), "before it was asked");
-        assert!(!judge(&[(0, None, Write(1)), (1, Some(2), Read(1)), (3, Some(4), Read(0))]), "done and undone");
-        assert!(!judge(&[
+        assert!(check_history(&[(0, Some(1), Write(1)), (2, Some(3), Read(1))]));
+        assert!(!check_history(&[(0, Some(1), Write(1)), (2, Some(3), Read(0))]), "a stale read");
+        assert!(check_history(&[(0, Some(5), Write(1)), (1, Some(2), Read(0)), (3, Some(4), Read(1))]));
+        assert!(check_history(&[(0, Some(5), Write(1)), (1, Some(2), Read(1)), (3, Some(4), Read(1))]));
+        assert!(
+            !check_history(&[(0, Some(5), Write(1)), (1, Some(2), Read(1)), (3, Some(4), Read(0))]),
+            "back in time"
+        );
+        assert!(check_history(&[(0, None, Write(1)), (7, Some(8), Read(0)), (9, Some(10), Read(1))]), "it came late");
+        assert!(check_history(&[(0, None, Write(1)), (7, Some(8), Read(0))]), "it never came");
+        assert!(!check_history(&[(7, Some(8), Read(1)), (9, None, Write(1))]), "before it was asked");
+        assert!(
+            !check_history(&[(0, None, Write(1)), (1, Some(2), Read(1)), (3, Some(4), Read(0))]),
+            "done and undone"
+        );
+        assert!(!check_history(&[
             (0, Some(9), Write(1)),
             (0, Some(9), Write(2)),
             (10, Some(11), Read(1)),
@@ -215,8 +221,8 @@ mod tests {
             calls.push((at, Some(at + 3), Op::Write(turn + 1)));
             calls.push((at + 2, Some(at + 6), Op::Read(turn + 1)));
         }
-        assert!(judge(&calls));
+        assert!(check_history(&calls));
         calls[777] = (1554, Some(1556), Op::Read(3));
-        assert!(!judge(&calls));
+        assert!(!check_history(&calls));
     }
 }

@@ -1,7 +1,7 @@
 //! Fault injection for the operator, which runs outside the cluster with a proxy between it and the API server.
 //!
 //! `run` is the program inside the cluster's network: it keeps the operator running until its stdin is closed and then
-//! prints a report. [`Troubled`] is its handle. A step is a request that changes something. The proxy remembers the
+//! prints a report. [`FaultyOperator`] is its handle. A step is a request that changes something. The proxy remembers the
 //! steps, so that each fails at first and then succeeds.
 
 use std::collections::HashMap;
@@ -29,7 +29,7 @@ use crate::environment::Environment;
 use crate::load::inside;
 
 /// Maximum number of faults per object, because some steps differ each time.
-const TROUBLES_MAX: u32 = 4;
+const FAULTS_MAX: u32 = 4;
 /// The same limit for refused requests, which delay the operator: one fault before the step and one after it.
 const REFUSALS_MAX: u32 = 2;
 /// Number of watches that fail with status 410, about one per kind. Later ones only end early.
@@ -41,7 +41,7 @@ const CHANGING: &[&str] = &["data", "stringData", "resourceVersion", "annotation
 
 /// Type of fault.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize)]
-pub enum Trouble {
+pub enum Fault {
     /// The operator is killed before each step, and then after each step before it receives the response.
     Killed,
     /// Each step fails once, or succeeds but returns an error. Watches end after a second, and the first ones fail with
@@ -63,7 +63,7 @@ enum Moment {
 /// Parameters of the tested operator.
 #[derive(Deserialize, Serialize)]
 struct Order {
-    trouble: Trouble,
+    trouble: Fault,
     program: String,
     image: String,
     namespace: String,
@@ -76,17 +76,17 @@ struct Order {
 #[derive(Debug, Deserialize, Serialize)]
 pub struct Report {
     /// Number of steps that were not executed or whose response was lost.
-    pub troubles: u32,
+    pub faults: u32,
     /// Number of operator starts.
     pub starts: u32,
 }
 
 /// Handle of the tested operator.
-pub struct Troubled(Child);
+pub struct FaultyOperator(Child);
 
-impl Troubled {
+impl FaultyOperator {
     /// Starts the operator for one namespace, in which no other operator may be active.
-    pub fn start(environment: &Environment, trouble: Trouble, namespace: &str) -> Result<Self> {
+    pub fn start(environment: &Environment, trouble: Fault, namespace: &str) -> Result<Self> {
         let token = ["create", "token", "concord-operator", "-n", "concord-system", "--duration=1h"];
         let order = Order {
             trouble,
@@ -112,7 +112,7 @@ impl Troubled {
     }
 }
 
-impl Drop for Troubled {
+impl Drop for FaultyOperator {
     fn drop(&mut self) {
         // The program exits when its stdin is closed, and stops the operator.
         drop(self.0.stdin.take());
@@ -125,8 +125,8 @@ impl Drop for Troubled {
 pub async fn run(order: &str) -> Result<()> {
     let order: Order = serde_json::from_str(order)?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let folder = tempfile::tempdir()?;
-    let proxy = Arc::new(Proxy::new(&order, &format!("http://{}", listener.local_addr()?), folder.path()).await?);
+    let dir = tempfile::tempdir()?;
+    let proxy = Arc::new(Proxy::new(&order, &format!("http://{}", listener.local_addr()?), dir.path()).await?);
     let serving = tokio::spawn(serve(listener, Arc::clone(&proxy)));
     let stop = tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new()));
     tokio::pin!(stop);
@@ -157,20 +157,20 @@ async fn serve(listener: TcpListener, proxy: Arc<Proxy>) {
 
 /// Proxy between the operator and the API server.
 struct Proxy {
-    trouble: Trouble,
+    trouble: Fault,
     client: kube::Client,
     operators: Mutex<Vec<Option<Child>>>,
     command: Mutex<Command>,
     /// Number of times that a step was seen, and number of faults per object.
     seen: Mutex<HashMap<u64, u32>>,
     watches: AtomicU32,
-    troubles: AtomicU32,
+    faults: AtomicU32,
     starts: AtomicU32,
 }
 
 impl Proxy {
-    async fn new(order: &Order, address: &str, folder: &Path) -> Result<Self> {
-        let file = folder.join("kubeconfig");
+    async fn new(order: &Order, address: &str, dir: &Path) -> Result<Self> {
+        let file = dir.join("kubeconfig");
         let rough = json!({
             "apiVersion": "v1",
             "kind": "Config",
@@ -186,7 +186,7 @@ impl Proxy {
         let kubeconfig = kube::config::Kubeconfig::read_from(&order.kubeconfig)?;
         let mut config = kube::Config::from_custom_kubeconfig(kubeconfig, &Default::default()).await?;
         config.auth_info = kube::config::AuthInfo { token: Some(order.token.clone().into()), ..Default::default() };
-        let count = if order.trouble == Trouble::Doubled { 2 } else { 1 };
+        let count = if order.trouble == Fault::Doubled { 2 } else { 1 };
         Ok(Self {
             trouble: order.trouble,
             client: kube::Client::try_from(config)?,
@@ -194,13 +194,13 @@ impl Proxy {
             command: Mutex::new(command),
             seen: Mutex::default(),
             watches: AtomicU32::new(0),
-            troubles: AtomicU32::new(0),
+            faults: AtomicU32::new(0),
             starts: AtomicU32::new(0),
         })
     }
 
     fn report(&self) -> Report {
-        Report { troubles: self.troubles.load(Ordering::Relaxed), starts: self.starts.load(Ordering::Relaxed) }
+        Report { faults: self.faults.load(Ordering::Relaxed), starts: self.starts.load(Ordering::Relaxed) }
     }
 
     /// Starts the operators that are not running.
@@ -227,23 +227,23 @@ impl Proxy {
         let Ok(body) = body.collect().await else { return refusal(StatusCode::BAD_REQUEST, "BadRequest") };
         let body = body.to_bytes();
         let moment = self.moment(&parts, &body);
-        if self.trouble == Trouble::Refused
+        if self.trouble == Fault::Refused
             && is_watch(&parts)
             && self.watches.fetch_add(1, Ordering::Relaxed) < WATCHES_LOST
         {
             return refusal(StatusCode::GONE, "Expired");
         }
         if moment == Some(Moment::Before) {
-            return self.spoil(StatusCode::INTERNAL_SERVER_ERROR, "InternalError");
+            return self.inject_fault(StatusCode::INTERNAL_SERVER_ERROR, "InternalError");
         }
-        let answer = self.forward(parts, Body::from(body)).await;
-        if moment == Some(Moment::After) { self.spoil(StatusCode::CONFLICT, "Conflict") } else { answer }
+        let response = self.forward(parts, Body::from(body)).await;
+        if moment == Some(Moment::After) { self.inject_fault(StatusCode::CONFLICT, "Conflict") } else { response }
     }
 
     /// Kills the operator, or returns this error to it.
-    fn spoil(&self, status: StatusCode, reason: &str) -> Response<Body> {
-        self.troubles.fetch_add(1, Ordering::Relaxed);
-        if self.trouble == Trouble::Killed {
+    fn inject_fault(&self, status: StatusCode, reason: &str) -> Response<Body> {
+        self.faults.fetch_add(1, Ordering::Relaxed);
+        if self.trouble == Fault::Killed {
             self.kill();
         }
         refusal(status, reason)
@@ -251,13 +251,13 @@ impl Proxy {
 
     async fn forward(&self, mut parts: Parts, body: Body) -> Response<Body> {
         parts.headers.remove(header::HOST);
-        if self.trouble == Trouble::Refused && is_watch(&parts) {
+        if self.trouble == Fault::Refused && is_watch(&parts) {
             parts.uri = ending_soon(&parts.uri);
         }
         match self.client.send(Request::from_parts(parts, body)).await {
-            Ok(mut answer) => {
-                answer.headers_mut().remove(header::TRANSFER_ENCODING);
-                answer
+            Ok(mut response) => {
+                response.headers_mut().remove(header::TRANSFER_ENCODING);
+                response
             }
             Err(error) => {
                 eprintln!("the API server: {error}");
@@ -284,13 +284,13 @@ impl Proxy {
         forget_changing(&mut content);
         let times = times_seen(&|hasher| (parts.method.as_str(), path, content.to_string()).hash(hasher));
         let moment = match (self.trouble, times) {
-            (Trouble::Killed, 0) => Moment::Before,
-            (Trouble::Killed, 1) => Moment::After,
-            (Trouble::Refused, 0) if self.troubles.load(Ordering::Relaxed).is_multiple_of(2) => Moment::Before,
-            (Trouble::Refused, 0) => Moment::After,
+            (Fault::Killed, 0) => Moment::Before,
+            (Fault::Killed, 1) => Moment::After,
+            (Fault::Refused, 0) if self.faults.load(Ordering::Relaxed).is_multiple_of(2) => Moment::Before,
+            (Fault::Refused, 0) => Moment::After,
             _ => return None,
         };
-        let most = if self.trouble == Trouble::Refused { REFUSALS_MAX } else { TROUBLES_MAX };
+        let most = if self.trouble == Fault::Refused { REFUSALS_MAX } else { FAULTS_MAX };
         (times_seen(&|hasher| path.hash(hasher)) < most).then_some(moment)
     }
 }
@@ -327,8 +327,8 @@ fn refusal(status: StatusCode, reason: &str) -> Response<Body> {
         "apiVersion": "v1", "kind": "Status", "status": "Failure", "code": status.as_u16(), "reason": reason,
         "message": format!("{reason}, says the test"),
     });
-    let mut answer = Response::new(Body::from(text.to_string().into_bytes()));
-    *answer.status_mut() = status;
-    answer.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));
-    answer
+    let mut response = Response::new(Body::from(text.to_string().into_bytes()));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));
+    response
 }

@@ -94,15 +94,15 @@ pub(super) async fn tencentcloud(cloud: &Cloud<'_>) -> Result<Vec<String>, Strin
             ("x-tc-timestamp", &*time),
             ("x-tc-version", "2017-03-12"),
         ];
-        let answer = send(&format!("{endpoint}/"), &headers, Sent::Json(body)).await?.json()?;
-        let answer = &answer["Response"];
+        let response = send(&format!("{endpoint}/"), &headers, Sent::Json(body)).await?.json()?;
+        let response = &response["Response"];
         // Errors have status 200.
-        if let Some(message) = answer["Error"]["Message"].as_str() {
+        if let Some(message) = response["Error"]["Message"].as_str() {
             return Err(format!("{endpoint}: {message}"));
         }
-        let instances = items(std::slice::from_ref(answer), "InstanceSet");
+        let instances = items(std::slice::from_ref(response), "InstanceSet");
         found.extend(instances.filter_map(|instance| owned(&instance[list][0])));
-        if answer["TotalCount"].as_u64().unwrap_or_default() <= ((page + 1) * PER_PAGE) as u64 {
+        if response["TotalCount"].as_u64().unwrap_or_default() <= ((page + 1) * PER_PAGE) as u64 {
             return Ok(found);
         }
     }

@@ -4,7 +4,7 @@
 use model::{HealthCheck, Key, Node, NodeName, NodeService, SessionId};
 use serde::Deserialize;
 
-use super::catalog_shapes::{
+use super::catalog_schemas::{
     CONNECT, DEFINITION, LOCALITY, PORTS, PROXY, TAGGED_ADDRESSES, WEIGHTS, fill_check_kind, fill_port,
 };
 use super::decode::{Field, Shape, Struct, field};

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use crate::fleet::Addresses;
-use crate::linear::{Call, is_linearizable};
+use crate::linearizability::{Call, is_linearizable};
 use crate::{eventually, http};
 
 const CLIENTS: u64 = 5;
@@ -24,7 +24,7 @@ const KEYS: u64 = 3;
 /// Timeout for a response.
 const ANSWER: Duration = Duration::from_secs(5);
 /// Timeout for the last read of a key.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Operation of a client on a key, with its result. Every value is written only once.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -74,7 +74,7 @@ struct Shared {
     addresses: Addresses,
     /// Query parameter of each read.
     mode: &'static str,
-    began: Instant,
+    started: Instant,
     stop: AtomicBool,
     values: AtomicU32,
     history: Mutex<BTreeMap<u64, Vec<Call<Op>>>>,
@@ -88,7 +88,7 @@ pub struct KeyUsers {
 
 /// Result of checking the histories of some keys.
 #[derive(Clone, Debug, Default)]
-pub struct Judged {
+pub struct CheckedHistory {
     /// Number of operations.
     pub calls: usize,
     /// Number of histories.
@@ -107,8 +107,8 @@ impl Shared {
         self.values.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    fn note(&self, key: u64, began: Duration, is_answered: bool, operation: Op) {
-        let call = Call { began, ended: is_answered.then(|| self.began.elapsed()), operation };
+    fn note(&self, key: u64, started: Duration, is_answered: bool, operation: Op) {
+        let call = Call { started, ended: is_answered.then(|| self.started.elapsed()), operation };
         self.history.lock().expect("no thread panicked").entry(key).or_default().push(call);
     }
 
@@ -121,25 +121,25 @@ impl Shared {
     fn use_keys(&self, seed: u64) {
         let mut random = StdRng::seed_from_u64(seed);
         while !self.stop.load(Ordering::Relaxed) {
-            let began = self.began.elapsed();
-            let key = Self::first_key(began) + random.random_range(0..KEYS);
+            let started = self.started.elapsed();
+            let key = Self::first_key(started) + random.random_range(0..KEYS);
             let address = self.address(&mut random);
             match random.random_range(0..8) {
                 0..3 => {
                     let value = self.fresh();
                     let done = put(address, key, value, "");
-                    self.note(key, began, done.is_some(), Op::Put(value));
+                    self.note(key, started, done.is_some(), Op::Put(value));
                 }
                 3..6 => {
                     if let Ok((seen, _)) = get(address, key, self.mode) {
-                        self.note(key, began, true, Op::Get(seen));
+                        self.note(key, started, true, Op::Get(seen));
                     }
                 }
                 _ => {
                     let Ok((expected, index)) = get(address, key, self.mode) else { continue };
-                    let (began, value) = (self.began.elapsed(), self.fresh());
+                    let (started, value) = (self.started.elapsed(), self.fresh());
                     let done = put(self.address(&mut random), key, value, &format!("?cas={index}"));
-                    self.note(key, began, done.is_some(), Op::Cas { expected, value, done });
+                    self.note(key, started, done.is_some(), Op::Cas { expected, value, done });
                 }
             }
             std::thread::sleep(Duration::from_millis(random.random_range(0..40)));
@@ -149,12 +149,12 @@ impl Shared {
 
 /// Returns the value of a key and its `ModifyIndex`, or `Err` if there was no valid response.
 fn get(address: SocketAddr, key: u64, mode: &str) -> Result<(Option<u32>, u64), ()> {
-    let answer = http::request_within(ANSWER, address, "GET", &format!("/v1/kv/key/{key}{mode}"), b"");
-    let answer = answer.map_err(drop)?;
-    match answer.status {
+    let response = http::request_within(ANSWER, address, "GET", &format!("/v1/kv/key/{key}{mode}"), b"");
+    let response = response.map_err(drop)?;
+    match response.status {
         404 => Ok((None, 0)),
         200 => {
-            let row = answer.json()[0].clone();
+            let row = response.json()[0].clone();
             let bytes = STANDARD.decode(row["Value"].as_str().unwrap_or_default()).unwrap_or_default();
             let value = String::from_utf8_lossy(&bytes).parse().expect("a number was written");
             Ok((Some(value), row["ModifyIndex"].as_u64().unwrap_or(0)))
@@ -165,8 +165,8 @@ fn get(address: SocketAddr, key: u64, mode: &str) -> Result<(Option<u32>, u64), 
 
 fn put(address: SocketAddr, key: u64, value: u32, query: &str) -> Option<bool> {
     let path = format!("/v1/kv/key/{key}{query}");
-    let answer = http::request_within(ANSWER, address, "PUT", &path, value.to_string().as_bytes()).ok()?;
-    (answer.status == 200).then(|| answer.text().trim() == "true")
+    let response = http::request_within(ANSWER, address, "PUT", &path, value.to_string().as_bytes()).ok()?;
+    (response.status == 200).then(|| response.text().trim() == "true")
 }
 
 impl KeyUsers {
@@ -176,7 +176,7 @@ impl KeyUsers {
         let shared = Arc::new(Shared {
             addresses,
             mode,
-            began: Instant::now(),
+            started: Instant::now(),
             stop: AtomicBool::new(false),
             values: AtomicU32::new(0),
             history: Mutex::default(),
@@ -203,28 +203,28 @@ impl KeyUsers {
     /// # Panics
     /// Panics when the last read gets no response in time.
     #[must_use]
-    pub fn judge(&self, age: Duration) -> Judged {
-        let Some(time) = self.shared.began.elapsed().checked_sub(age) else { return Judged::default() };
+    pub fn check_history(&self, age: Duration) -> CheckedHistory {
+        let Some(time) = self.shared.started.elapsed().checked_sub(age) else { return CheckedHistory::default() };
         let end = if self.threads.is_empty() { u64::MAX } else { Shared::first_key(time) };
         let history = || self.shared.history.lock().expect("no thread panicked");
         let keys: Vec<u64> = history().range(..end).map(|(key, _)| *key).collect();
-        let mut judged = Judged::default();
+        let mut checked = CheckedHistory::default();
         for key in keys {
-            let began = self.shared.began.elapsed();
+            let started = self.shared.started.elapsed();
             let first = || self.shared.addresses.lock().expect("no thread panicked")[0];
             let look = || get(first(), key, "?consistent").map_err(|()| "no answer".to_owned());
-            let (seen, _) = eventually("the last read", PATIENCE, look);
-            self.shared.note(key, began, true, Op::Get(seen));
+            let (seen, _) = eventually("the last read", TIMEOUT, look);
+            self.shared.note(key, started, true, Op::Get(seen));
             let calls = history().remove(&key).expect("it was noted");
             let mut renamed = calls.clone();
             rename_unseen(&mut renamed);
-            judged.keys += 1;
-            judged.calls += calls.len();
+            checked.keys += 1;
+            checked.calls += calls.len();
             if !is_linearizable(&renamed, None, step) {
-                judged.broken.push(format!("key {key}: {calls:?}"));
+                checked.broken.push(format!("key {key}: {calls:?}"));
             }
             let _ = http::request_within(ANSWER, first(), "DELETE", &format!("/v1/kv/key/{key}"), b"");
         }
-        judged
+        checked
     }
 }

@@ -7,8 +7,8 @@ use anyhow::{Context as _, Result, bail};
 use load::{Channel, Dns, Etcd, EtcdCall, closed_loop};
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
-use super::Settings;
-use super::names::CLIENTS;
+use super::WorkloadSettings;
+use super::dns_queries::CLIENTS;
 use crate::metric::{self, Metrics};
 use crate::program::{Program, Start, random_address};
 
@@ -19,7 +19,7 @@ const KEYS: u32 = 100_000;
 const CLIENTS_PER_CONNECTION: usize = 16;
 
 /// Measures etcd with its own protocol and default durability, with the same keys, values and clients.
-pub async fn etcd(path: &Path, cores: &str, settings: Settings) -> Result<Metrics> {
+pub async fn etcd(path: &Path, cores: &str, settings: WorkloadSettings) -> Result<Metrics> {
     let data = tempfile::tempdir_in(std::env::current_dir()?)?;
     let address = random_address();
     let (client, peer) = (format!("http://{address}:2379"), format!("http://{address}:2380"));
@@ -73,7 +73,7 @@ async fn run(
 }
 
 /// Measures Unbound with local data, as a reference for a dedicated DNS server.
-pub async fn unbound(path: &Path, cores: &str, settings: Settings) -> Result<Metrics> {
+pub async fn unbound(path: &Path, cores: &str, settings: WorkloadSettings) -> Result<Metrics> {
     let data = tempfile::tempdir_in(std::env::current_dir()?)?;
     let address = random_address();
     let records = |name: &str, count: usize| -> String {

@@ -3,7 +3,7 @@
 use crate::side::Side;
 
 /// Metric, compared program, and the minimum factor by which Concord should be better.
-const AIMS: &[(&str, Side, f64)] = &[
+const TARGETS: &[(&str, Side, f64)] = &[
     ("put, 64 clients", Side::Consul, 3.0),
     ("put, 64 clients, p99", Side::Consul, 3.0),
     ("put, 256 clients", Side::Consul, 6.0),
@@ -36,6 +36,6 @@ const AIMS: &[(&str, Side, f64)] = &[
 ];
 
 /// Returns the target for a metric compared with another program, if there is one.
-pub fn aim(metric: &str, side: Side) -> Option<f64> {
-    AIMS.iter().find(|(name, whom, _)| *name == metric && *whom == side).map(|(_, _, ratio)| *ratio)
+pub fn target(metric: &str, side: Side) -> Option<f64> {
+    TARGETS.iter().find(|(name, other, _)| *name == metric && *other == side).map(|(_, _, ratio)| *ratio)
 }

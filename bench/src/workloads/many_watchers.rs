@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use load::Connection;
 use tokio::task::JoinSet;
 
-use super::Settings;
+use super::WorkloadSettings;
 use super::catalog::{in_parts, registration};
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
@@ -25,11 +25,11 @@ const SETTLE: Duration = Duration::from_secs(5);
 /// Responses received by all watchers.
 #[derive(Default)]
 struct Seen {
-    answers: AtomicU64,
+    responses: AtomicU64,
     bytes: AtomicU64,
 }
 
-pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
+pub(super) async fn run(cluster: &mut Cluster, _: WorkloadSettings) -> Result<Metrics> {
     let server = cluster.only()?;
     let address = server.http();
     in_parts(address, SERVICES, |number| {
@@ -43,18 +43,18 @@ pub(super) async fn run(cluster: &mut Cluster, _: Settings) -> Result<Metrics> {
         watchers.spawn(watch(address, path, seen.clone()));
     }
     tokio::time::sleep(SETTLE).await;
-    let (answers, bytes) = (seen.answers.load(Ordering::Relaxed), seen.bytes.load(Ordering::Relaxed));
+    let (responses, bytes) = (seen.responses.load(Ordering::Relaxed), seen.bytes.load(Ordering::Relaxed));
     let cpu = server.cpu_seconds()?;
     let mut control = Connection::open(address).await?;
     let mut second = tokio::time::interval(Duration::from_secs(1));
     for change in 0..CHANGES {
         second.tick().await;
         let body = registration(&format!("crowd-{}", change % SERVICES), 0, &format!("change {change}"));
-        let answer = control.request("PUT", "/v1/catalog/register", &body).await?;
-        ensure!(answer.status == 200, "a change was answered with {}", answer.status);
+        let response = control.request("PUT", "/v1/catalog/register", &body).await?;
+        ensure!(response.status == 200, "a change was answered with {}", response.status);
     }
     second.tick().await;
-    let woken = seen.answers.load(Ordering::Relaxed) - answers;
+    let woken = seen.responses.load(Ordering::Relaxed) - responses;
     ensure!(woken >= (CHANGES * CLIENTS) as u64, "{woken} answers to {CHANGES} changes for {CLIENTS} clients each");
     let name = "100 clients with 100 watches each, one change a second for 30 s";
     let metrics = vec![
@@ -75,10 +75,10 @@ async fn watch(address: SocketAddr, path: String, seen: Arc<Seen>) -> Result<()>
     let mut connection = Connection::open(address).await?;
     let mut index = 0;
     loop {
-        let answer = connection.request("GET", &format!("{path}?index={index}&wait=300s"), b"").await?;
-        ensure!(answer.status == 200, "{path} was answered with {}", answer.status);
-        seen.answers.fetch_add(1, Ordering::Relaxed);
-        seen.bytes.fetch_add(answer.body.len() as u64, Ordering::Relaxed);
-        index = answer.index;
+        let response = connection.request("GET", &format!("{path}?index={index}&wait=300s"), b"").await?;
+        ensure!(response.status == 200, "{path} was answered with {}", response.status);
+        seen.responses.fetch_add(1, Ordering::Relaxed);
+        seen.bytes.fetch_add(response.body.len() as u64, Ordering::Relaxed);
+        index = response.index;
     }
 }
