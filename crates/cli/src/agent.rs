@@ -36,7 +36,7 @@ const OWN_FLAGS: &[Flag] = &[
     ),
 ];
 
-/// All flags of `consul agent`, by name.
+/// Returns all flags of `consul agent`, by name.
 #[must_use]
 pub fn flags() -> Vec<Flag> {
     let of_setting = |setting: &&'static Setting| !setting.flag.is_empty();
@@ -63,7 +63,7 @@ pub fn parse(words: &[String]) -> Result<Loaded, String> {
     parse_with(words, &[], None)
 }
 
-/// The same over what servers have told the agent. `file` counts as one of the files of its folder.
+/// Like [`parse`], with the settings from `auto_config` as defaults. `file` is treated as part of its directory.
 pub fn parse_with(words: &[String], from_servers: &[Source], file: Option<&Source>) -> Result<Loaded, String> {
     let flags = flags();
     let parsed = parse_flags(&flags, words)
@@ -99,7 +99,7 @@ fn load(parsed: &Parsed, from_servers: &[Source], file: Option<&Source>) -> Resu
     Ok(Loaded { warnings: skipped, ..loaded })
 }
 
-/// The JWT for `auto_config` that stands in the environment.
+/// Returns the JWT for `auto_config` from the environment.
 fn intro_token() -> Option<Source> {
     const VARIABLE: &str = "CONSUL_INTRO_TOKEN";
     let token = std::env::var(VARIABLE).ok().filter(|token| !token.is_empty())?;
@@ -107,7 +107,7 @@ fn intro_token() -> Option<Source> {
     Some(Source { name: VARIABLE.to_owned(), format: Format::Json, text })
 }
 
-/// The format that `-config-format` names.
+/// Returns the format that `-config-format` names.
 pub(super) fn config_format(name: Option<&str>) -> Result<Option<Format>, String> {
     match name {
         None => Ok(None),

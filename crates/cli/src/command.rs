@@ -7,7 +7,7 @@ use super::flags::{Flag, Parsed, ValueKind, parse};
 
 /// Exit code where the command line names no command.
 const EXIT_NO_COMMAND: u8 = 127;
-/// Most characters on a line of help: what every terminal shows.
+/// Maximum length of a line of help, in characters.
 const WIDTH: usize = 80;
 
 /// One command of the program.
@@ -21,7 +21,7 @@ pub struct Command {
     pub usage: &'static str,
     /// Description for the help, wrapped by its author.
     pub about: &'static str,
-    /// Flags of its own.
+    /// Flags that are specific to this command.
     pub flags: &'static [Flag],
     /// Flags it shares with others.
     pub shared: Shared,
@@ -34,7 +34,7 @@ pub struct Command {
 pub enum Run {
     /// Commands below this one; this one alone shows its help.
     Group,
-    /// Asks an agent over HTTP, or nobody.
+    /// Runs once and exits, with or without requests to an agent.
     Once(fn(&Parsed) -> Outcome),
     /// Runs an agent: [`StartAgent`] reads the words.
     Agent,
@@ -49,11 +49,11 @@ pub type StartAgent = fn(&[String], Option<config::Source>) -> ExitCode;
 pub enum Shared {
     /// None.
     None,
-    /// Those of `consul agent`, which come from the schema of the configuration.
+    /// Flags of `consul agent`, generated from the configuration schema.
     Agent,
     /// Flags for the connection to an agent.
     Http,
-    /// The same, and which datacenter to ask how.
+    /// HTTP flags, and those for the datacenter and the consistency mode.
     HttpAndServer,
 }
 
@@ -72,19 +72,19 @@ pub struct Report {
 }
 
 impl Report {
-    /// Nothing to say.
+    /// Creates an empty report.
     #[must_use]
     pub fn silent() -> Self {
         Self::default()
     }
 
-    /// Text, written with a line feed.
+    /// Creates a report with one line.
     #[must_use]
     pub fn line(text: impl AsRef<str>) -> Self {
         Self { out: format!("{}\n", text.as_ref()).into_bytes(), ..Self::default() }
     }
 
-    /// Lines, each written with a line feed.
+    /// Creates a report with several lines.
     #[must_use]
     pub fn lines(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         let out: String = lines.into_iter().flat_map(|line| [line.as_ref().to_owned(), "\n".to_owned()]).collect();
@@ -104,20 +104,20 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// A failure with its message.
+    /// Creates a failure with its message.
     #[must_use]
     pub fn new(message: impl Into<String>) -> Self {
         Self { done: String::new(), message: message.into(), with_help: false }
     }
 
-    /// A wrong use: the help follows the message.
+    /// Creates a usage error, which is followed by the help text.
     #[must_use]
     pub fn usage_error(message: impl Into<String>) -> Self {
         Self { with_help: true, ..Self::new(message) }
     }
 }
 
-/// Flags that say how to reach the agent.
+/// Flags for the connection to the agent.
 const HTTP_FLAGS: &[Flag] = &[
     Flag::new("ca-file", ValueKind::Text("value"), "PEM file with CA certificates for TLS. Also CONSUL_CACERT."),
     Flag::new("ca-path", ValueKind::Text("value"), "Directory with CA certificates for TLS. Also CONSUL_CAPATH."),
@@ -138,7 +138,7 @@ const HTTP_FLAGS: &[Flag] = &[
     Flag::new("token-file", ValueKind::Text("value"), "File with the ACL token. Also CONSUL_HTTP_TOKEN_FILE."),
 ];
 
-/// Flags that say which servers are asked how.
+/// Flags for the datacenter and the consistency mode.
 const SERVER_FLAGS: &[Flag] = &[
     Flag::new("datacenter", ValueKind::Text("value"), "Datacenter to query. Defaults to the agent's datacenter."),
     Flag::new("namespace", ValueKind::Text("value"), "Accepted for compatibility. Only the namespace default exists."),
@@ -146,7 +146,7 @@ const SERVER_FLAGS: &[Flag] = &[
 ];
 
 impl Command {
-    /// All flags it understands.
+    /// Returns all flags of the command.
     #[must_use]
     pub fn all_flags(&self) -> Vec<Flag> {
         let (http, server): (&[Flag], &[Flag]) = match self.shared {
@@ -157,7 +157,7 @@ impl Command {
         self.flags.iter().chain(http).chain(server).copied().collect()
     }
 
-    /// The whole help text, without a line feed at its end.
+    /// Returns the whole help text, without a line feed at its end.
     #[must_use]
     pub fn help(&self, all: &[Self]) -> String {
         let mut help = format!(
@@ -188,7 +188,7 @@ impl Command {
     }
 }
 
-/// Finds the command that the words name, runs it, writes what it wants written.
+/// Finds the command in the arguments, runs it and prints its output.
 pub fn run(all: &[Command], words: &[String], start: StartAgent) -> ExitCode {
     let (command, rest) = find(all, words);
     let wants_help = words.iter().take_while(|word| *word != "--").any(|word| is_help(word));
@@ -222,7 +222,7 @@ pub fn run(all: &[Command], words: &[String], start: StartAgent) -> ExitCode {
     }))
 }
 
-/// Writes what came of a command.
+/// Prints the outcome of a command.
 pub fn end(outcome: Outcome) -> ExitCode {
     finish(&match outcome {
         Ok(report) => report,
@@ -230,7 +230,7 @@ pub fn end(outcome: Outcome) -> ExitCode {
     })
 }
 
-/// The name below `parent` that was probably meant by the first word that names nothing.
+/// Returns the subcommand of `parent` that is most similar to the first unknown argument.
 fn suggestion(all: &[Command], parent: &str, word: Option<&String>) -> String {
     let Some(word) = word.filter(|word| !word.starts_with('-')) else { return String::new() };
     let below = all.iter().filter_map(|command| match command.name.rsplit_once(' ') {
@@ -251,7 +251,7 @@ pub(super) fn is_help(word: &str) -> bool {
     matches!(word, "-h" | "-help" | "--help")
 }
 
-/// The command with the most words that the line starts with, and the words after it.
+/// Returns the longest matching command and the remaining arguments.
 fn find<'a, 'w>(all: &'a [Command], words: &'w [String]) -> (Option<&'a Command>, &'w [String]) {
     let depth = |command: &Command| command.name.split(' ').count();
     let named = |command: &&Command| {
@@ -261,7 +261,7 @@ fn find<'a, 'w>(all: &'a [Command], words: &'w [String]) -> (Option<&'a Command>
     (found, &words[found.map_or(0, depth)..])
 }
 
-/// Flags, one paragraph each.
+/// Returns flags, one paragraph each.
 #[must_use]
 pub fn flag_list(flags: &[Flag]) -> String {
     let paragraphs: Vec<String> = flags
@@ -278,7 +278,7 @@ pub fn flag_list(flags: &[Flag]) -> String {
     paragraphs.join("\n")
 }
 
-/// The list of commands.
+/// Returns the list of commands.
 #[must_use]
 pub fn usage(all: &[Command]) -> String {
     let top: Vec<Command> = all.iter().copied().filter(|command| !command.name.contains(' ')).collect();
@@ -298,7 +298,7 @@ fn command_list(mut commands: Vec<Command>) -> String {
     commands.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Text with every line at most [`WIDTH`] wide. Lines that begin with a space are examples and stay as they are.
+/// Wraps text at [`WIDTH`]. Lines that begin with a space are examples and are not wrapped.
 fn wrapped(text: &str, indent: &str) -> String {
     let mut lines: Vec<String> = Vec::new();
     let mut open = false;
@@ -322,7 +322,7 @@ fn wrapped(text: &str, indent: &str) -> String {
     lines.join("\n")
 }
 
-/// Writes what is to be written. A reader that went away (`consul kv get -keys | head`) is no failure.
+/// Writes the output. A closed pipe (`consul kv get -keys | head`) is not an error.
 pub fn finish(report: &Report) -> ExitCode {
     let written = std::io::stdout().write_all(&report.out).and_then(|()| std::io::stdout().flush());
     let _unreported = std::io::stderr().write_all(report.err.as_bytes());

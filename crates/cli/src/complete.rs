@@ -1,5 +1,5 @@
-//! Completion in shells. A shell asks the program itself: it puts the line into COMP_LINE and shows what comes out.
-//! `-autocomplete-install` tells bash, zsh and fish to do so, in the files that Consul uses.
+//! Shell completion. The shell runs this program with the command line in `COMP_LINE` and offers its output.
+//! `-autocomplete-install` configures bash, zsh and fish, in the same files as Consul.
 
 use std::path::{Path, PathBuf};
 
@@ -51,7 +51,7 @@ fn names_below(all: &[Command], parent: &str) -> Vec<String> {
     all.iter().filter_map(below).collect()
 }
 
-/// One shell's file and what is to stand in it.
+/// Startup file of a shell, with the lines that enable completion.
 struct ShellProfile {
     file: PathBuf,
     text: String,
@@ -59,7 +59,7 @@ struct ShellProfile {
     is_whole: bool,
 }
 
-/// The files of the shells that this user has.
+/// Returns the startup files of the user's shells.
 fn shell_profiles(home: &Path, program: &str) -> Vec<ShellProfile> {
     let mut shell_profiles = Vec::new();
     if let Some(file) = BASH_FILES.iter().map(|name| home.join(name)).find(|file| file.is_file()) {

@@ -15,7 +15,7 @@ use super::flags::Parsed;
 
 /// Default address of an agent.
 const ADDRESS_DEFAULT: &str = "127.0.0.1:8500";
-/// Calls may wait for other agents (leave, join), so this is long; it only ends what hangs for ever.
+/// Request timeout. It is long because some requests wait for other agents (leave, join).
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Runs a command's calls against the agent that flags and environment name.
@@ -41,7 +41,7 @@ fn wait_for(calls: Pin<Box<dyn Future<Output = Outcome> + '_>>) -> Outcome {
     runtime.block_on(calls)
 }
 
-/// Read options that the shared flags give.
+/// Returns the read options from the shared flags.
 #[must_use]
 pub fn query_options(parsed: &Parsed) -> QueryOptions {
     QueryOptions {
@@ -51,20 +51,20 @@ pub fn query_options(parsed: &Parsed) -> QueryOptions {
     }
 }
 
-/// The address of the agent, with its scheme where TLS is asked for.
+/// Returns the address of the agent, with a scheme if TLS is enabled.
 fn address(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
     let address = parsed.text("http-addr").map(str::to_owned).or_else(|| set("CONSUL_HTTP_ADDR"));
     let address = address.unwrap_or_else(|| ADDRESS_DEFAULT.to_owned());
     let Some(text) = set("CONSUL_HTTP_SSL") else { return Ok(address) };
     let is_tls =
         config::parse_bool(&text).ok_or_else(|| format!("CONSUL_HTTP_SSL is {text:?}, but must be true or false"))?;
-    // TLS that was asked for is used whatever the address says: the token must not be sent in plain text.
+    // Enabled TLS overrides the scheme of the address, so that the token is never sent in plain text.
     let bare = address.strip_prefix("http://").unwrap_or(&address);
     Ok(if is_tls && !bare.contains("://") { format!("https://{bare}") } else { address })
 }
 
-/// The token, from the first of: -token-file, -token, `CONSUL_HTTP_TOKEN_FILE`, `CONSUL_HTTP_TOKEN`. An empty file counts as
-/// none.
+/// Returns the token, from the first of: -token-file, -token, `CONSUL_HTTP_TOKEN_FILE`, `CONSUL_HTTP_TOKEN`. An empty
+/// file counts as none.
 pub fn token(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
     let from_file = |path: &str| match std::fs::read_to_string(path) {
         Ok(text) => Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty())),

@@ -18,7 +18,7 @@ pub(super) const NAME: &str = "docker-entrypoint";
 /// User and group of the agent in the image.
 const USER: u32 = 65532;
 
-/// Runs what follows the image's name in `docker run`.
+/// Runs the arguments that follow the image name in `docker run`.
 pub(super) fn run(words: &[String], start: StartAgent) -> ExitCode {
     let (first, rest) = match words {
         [first, rest @ ..] if first == "consul" || first == "/bin/consul" => return super::run(rest, start),
@@ -50,7 +50,7 @@ fn run_agent(words: &[String], start: StartAgent) -> Result<ExitCode, String> {
     Ok(start(&words, environment.local_config()))
 }
 
-/// The process's own folder belongs to its effective user.
+/// Reports whether the effective user, who owns `/proc/self`, is root.
 fn is_root() -> bool {
     std::fs::metadata("/proc/self").is_ok_and(|dir| dir.uid() == 0)
 }
@@ -81,7 +81,7 @@ impl Environment {
         }
     }
 
-    /// Arguments of `consul agent`. Those of the user come last, so that they win.
+    /// Returns the arguments for `consul agent`. The user's arguments are last and take precedence.
     fn arguments(&self, words: &[String], interfaces: &[Interface]) -> Result<Vec<String>, String> {
         let mut all = vec![format!("-data-dir={}", self.data_dir.display())];
         // A folder that is read twice would configure each service twice.
@@ -124,7 +124,7 @@ impl Environment {
         for dir in [&self.data_dir, &self.config_dir] {
             let is_foreign = std::fs::metadata(dir).is_ok_and(|dir| dir.uid() != user);
             if is_foreign && let Err(error) = chown(dir, Some(user), Some(group)) {
-                // A read-only mount can still be read; the agent itself complains about what it cannot use.
+                // A read-only mount is still readable. The agent reports directories that it cannot use.
                 eprintln!("==> cannot change the owner of {}: {error}", dir.display());
             }
         }

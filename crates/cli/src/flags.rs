@@ -1,6 +1,6 @@
 //! Flags in the style of Go: `-name value`, `-name=value`, one dash or two, all before the first argument.
 //!
-//! Pure: a table of flags and the words of the command line go in, values and arguments (or the message) come out.
+//! The parser is pure: it takes a table of flags and the arguments, and returns the values or an error message.
 
 /// Type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct Flag {
 }
 
 impl Flag {
-    /// A flag.
+    /// Creates a flag.
     #[must_use]
     pub const fn new(name: &'static str, takes: ValueKind, help: &'static str) -> Self {
         Self { name, takes, help }
@@ -37,20 +37,20 @@ impl Flag {
 /// Parsed command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parsed {
-    /// Flags with their values, in order; a flag may come several times.
+    /// Flags with their values, in order. A flag can be repeated.
     pub flags: Vec<(&'static str, String)>,
     /// Arguments after the flags.
     pub args: Vec<String>,
 }
 
 impl Parsed {
-    /// The last value of a flag.
+    /// Returns the last value of a flag.
     #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
         self.flags.iter().rev().find(|(flag, _)| *flag == name).map(|(_, value)| value.as_str())
     }
 
-    /// All values of a flag.
+    /// Returns all values of a flag.
     pub fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.flags.iter().filter(move |(flag, _)| *flag == name).map(|(_, value)| value.as_str())
     }
@@ -61,13 +61,13 @@ impl Parsed {
         self.value(name).and_then(config::parse_bool).unwrap_or_default()
     }
 
-    /// The last value of a whole-number flag; `None` where it was not given.
+    /// Returns the last value of a whole-number flag; `None` where it was not given.
     #[must_use]
     pub fn uint(&self, name: &str) -> Option<u64> {
         self.value(name).and_then(parse_uint)
     }
 
-    /// The last value of a text flag that is not empty.
+    /// Returns the last value of a text flag that is not empty.
     #[must_use]
     pub fn text(&self, name: &str) -> Option<&str> {
         self.value(name).filter(|value| !value.is_empty())

@@ -5,7 +5,7 @@ use std::io::Read as _;
 use client::os_error_text;
 use model::TextMap;
 
-/// The bytes that a data argument stands for.
+/// Returns the contents of a data argument.
 pub fn data(argument: &str) -> Result<Vec<u8>, String> {
     if argument == "-" {
         let mut bytes = Vec::new();
@@ -25,7 +25,7 @@ pub fn pairs<'a>(texts: impl Iterator<Item = &'a str>) -> TextMap {
     texts.map(|text| text.split_once('=').unwrap_or((text, ""))).map(|(k, v)| (k.to_owned(), v.to_owned())).collect()
 }
 
-/// Consul's words for a wrong number of arguments.
+/// Returns Consul's error for too many arguments.
 #[must_use]
 pub fn too_many(expected: &str, got: usize) -> String {
     format!("Too many arguments (expected {expected}, got {got})")

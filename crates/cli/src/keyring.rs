@@ -8,7 +8,7 @@ use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
 
-/// Copies of answers that may be asked for.
+/// Maximum number of relayed copies of a response.
 const RELAY_FACTOR_MAX: u64 = 5;
 
 /// The row.

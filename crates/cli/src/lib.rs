@@ -183,14 +183,14 @@ pub static COMMANDS: &[Command] = &[
     watch::COMMAND,
 ];
 
-/// Runs the command that the words after the program's name say; `start` runs agents.
+/// Runs the command in the program's arguments. `start` runs an agent.
 #[must_use]
 pub fn run(words: &[String], start: StartAgent) -> ExitCode {
     // The helper of the node proxy installs this program under another name.
     if std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with(node_proxy::plugin::NAME)) {
         return node_proxy::plugin::program::run();
     }
-    // A shell asks what may stand at the end of its line.
+    // A shell requests completions.
     if let Some(line) = std::env::var("COMP_LINE").ok().filter(|line| !line.is_empty()) {
         let point = std::env::var("COMP_POINT").ok().and_then(|point| point.parse().ok());
         return command::finish(&command::Report::lines(complete::candidates(COMMANDS, &line, point)));
@@ -210,7 +210,7 @@ fn set_up_completion(install: bool) -> ExitCode {
     command::end(complete::set_up(&home, &program, install))
 }
 
-/// The page `docs/cli.md`.
+/// Returns the page `docs/cli.md`.
 #[must_use]
 pub fn reference() -> String {
     reference::page(COMMANDS)
@@ -261,7 +261,7 @@ mod tests {
             let flags = command.all_flags();
             match flags::parse(&flags, &words) {
                 Ok(parsed) => {
-                    // Everything that was said is either a flag, its value, or an argument.
+                    // Each word is a flag, the value of a flag, or an argument.
                     proptest::prop_assert!(parsed.args.len() + parsed.flags.len() <= words.len());
                     proptest::prop_assert!(parsed.flags.iter().all(|(name, _)| flags.iter().any(|f| f.name == *name)));
                 }

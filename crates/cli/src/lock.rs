@@ -1,6 +1,6 @@
 //! `consul lock`: runs a program while a lock or a place in a semaphore is held.
 //!
-//! The program is told by SIGTERM when the lock is lost or this command is to stop, and killed when it does not end soon.
+//! The child receives SIGTERM when the lock is lost or this command stops, and is killed if it does not exit in time.
 
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::flags::{Flag, Parsed, ValueKind};
 /// Time for the program to exit after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// Pause between looks at a lock after an error.
+/// Delay before the lock is checked again after an error.
 const MONITOR_PAUSE: Duration = Duration::from_secs(1);
 
 /// Exit code for a failed program, with `-child-exit-code`.
@@ -225,7 +225,7 @@ fn timeout(text: &str) -> Result<Duration, Failure> {
     let nanos = parse_nanos(text)
         .map_err(|_| Failure::new(format!("invalid value {text:?} for flag -timeout: parse error")))?;
     let nanos = u64::try_from(nanos).map_err(|_| Failure::new("Timeout must be positive"))?;
-    // Zero is the default, which waits for ever.
+    // Zero is the default and disables the timeout.
     Ok(if nanos == 0 { Duration::MAX } else { Duration::from_nanos(nanos) })
 }
 
@@ -291,7 +291,7 @@ impl Signals {
         Ok(Self(receiver))
     }
 
-    /// Waits for a signal that means the end; others say nothing as long as there is no child.
+    /// Waits for a termination signal. Other signals are ignored until the child has started.
     async fn stop_signal(&mut self) {
         self.forward_until_stop(None).await;
     }

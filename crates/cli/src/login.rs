@@ -17,7 +17,7 @@ use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::{query_options, with_agent};
 use super::flags::{Flag, Parsed, ValueKind};
 
-/// Largest head of the request that a browser comes back with, bytes.
+/// Maximum size of the headers of the browser's callback request, in bytes.
 const HEAD_BYTES_MAX: usize = 32 << 10;
 /// Time for the user to log in.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(600);
@@ -93,7 +93,7 @@ fn meta(parsed: &Parsed) -> Result<Json, Failure> {
     Ok(Json::Object(meta))
 }
 
-/// Writes a secret beside its place and moves it there; only the owner may read it.
+/// Writes a secret atomically to a file that only the owner can read.
 pub(crate) fn write_secret(path: &Path, secret: &str) -> std::io::Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}", uuid::Uuid::new_v4()));
@@ -101,7 +101,7 @@ pub(crate) fn write_secret(path: &Path, secret: &str) -> std::io::Result<()> {
     let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
     let written = file.write_all(secret.as_bytes()).and_then(|()| std::fs::rename(&beside, path));
     if written.is_err() {
-        // What matters is why it could not be written.
+        // The write error is more useful than that of the cleanup.
         let _ = std::fs::remove_file(&beside);
     }
     written
@@ -133,7 +133,7 @@ async fn by_browser(client: &Client, parsed: &Parsed, method: &str, meta: &Json)
     client.acl_post(&["oidc", "callback"], &body, &datacenter).await.map_err(failed)
 }
 
-/// The query that the browser comes back with. Other requests are told that there is nothing.
+/// Waits for the browser's callback and returns its query. Other requests get status 404.
 async fn wait_for_callback(listener: &TcpListener) -> String {
     loop {
         let Ok((mut stream, _)) = listener.accept().await else { continue };
@@ -157,7 +157,7 @@ async fn wait_for_callback(listener: &TcpListener) -> String {
              Content-Length: {}\r\nConnection: close\r\n\r\n{text}",
             text.len()
         );
-        // Whether the browser shows it or not, the login goes on.
+        // The login continues even if the browser does not receive the page.
         let _ = stream.write_all(response.as_bytes()).await;
         if let Some(query) = query {
             return query;
@@ -165,7 +165,7 @@ async fn wait_for_callback(listener: &TcpListener) -> String {
     }
 }
 
-/// A field of a query, decoded.
+/// Returns a decoded query parameter.
 fn field(query: &str, name: &str) -> Option<String> {
     let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
     let raw = pairs.filter(|(key, _)| *key == name).map(|(_, value)| value).next()?;

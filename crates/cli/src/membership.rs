@@ -1,4 +1,4 @@
-//! `consul join`, `consul leave` and `consul force-leave`: who is in the pool.
+//! `consul join`, `consul leave` and `consul force-leave`: membership in the gossip pool.
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;

@@ -42,7 +42,7 @@ fn run(parsed: &Parsed) -> Outcome {
         tokio::select! {
             ended = followed => match ended {
                 Ok(()) => Ok(Report::line(ENDED)),
-                // Who read the lines has gone, as `head` does.
+                // The pipe was closed, for example by `head`.
                 Err(SaveError::Local(_)) => Ok(Report::silent()),
                 Err(SaveError::Agent(client::Error::Broken { .. })) => Ok(Report::line(ENDED)),
                 Err(SaveError::Agent(error)) => Err(failed(&error)),

@@ -77,7 +77,7 @@ fn needed<'p>(parsed: &'p Parsed, name: &str) -> Result<&'p str, Failure> {
     parsed.text(name).ok_or_else(|| Failure::new(format!("Missing the required -{name} flag")))
 }
 
-/// Returns whether the client asks for JSON.
+/// Returns whether the output format is JSON.
 fn wants_json(parsed: &Parsed) -> Result<bool, Failure> {
     match parsed.text("format") {
         None | Some("pretty") => Ok(false),
@@ -187,7 +187,7 @@ fn count(list: &Json) -> usize {
     list.as_array().map_or(0, Vec::len)
 }
 
-/// The pairs of the metadata as `key=value`.
+/// Returns the pairs of the metadata as `key=value`.
 fn pairs(peering: &Json) -> Vec<String> {
     let pairs = peering["Meta"].as_object().into_iter().flatten();
     pairs.map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default())).collect()

@@ -1,4 +1,4 @@
-//! The page of all commands, made from their table.
+//! Command reference, generated from the table of commands.
 
 use super::command::{Command, Run};
 
@@ -33,7 +33,7 @@ Flags take precedence over variables.
 |---|---|
 ";
 
-/// The whole page.
+/// Returns the whole page.
 #[must_use]
 pub fn page(all: &[Command]) -> String {
     let mut commands: Vec<&Command> = all.iter().filter(|command| !matches!(command.run, Run::Group)).collect();

@@ -9,7 +9,7 @@ use nix::net::if_::InterfaceFlags;
 /// Largest configuration file that is read, bytes.
 const FILE_SIZE_MAX: u64 = 16 << 20;
 
-/// Files of one `-config-file` or `-config-dir` and what was passed over.
+/// Files of one `-config-file` or `-config-dir`, and those that were skipped.
 #[derive(Debug, Default)]
 pub struct ConfigFiles {
     /// Files in lexical order.
@@ -83,7 +83,7 @@ pub fn check_data_dir(path: &Path) -> Result<(), String> {
     }
 }
 
-/// Name and addresses of this host; what cannot be found out is left empty.
+/// Returns the name and addresses of this host. Unknown values are empty.
 #[must_use]
 pub fn host() -> Host {
     let name = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok()).unwrap_or_default();
@@ -120,7 +120,7 @@ fn interface(entry: &nix::ifaddrs::InterfaceAddress) -> Option<Interface> {
     Some(Interface { prefix, mtu, flags, ..bare })
 }
 
-/// The interface of the route to everywhere, from the kernel's table of IPv4 routes.
+/// Returns the interface of the default route, from the kernel's IPv4 routing table.
 fn default_interface() -> Option<String> {
     let table = fs::read_to_string("/proc/net/route").ok()?;
     let mut routes = table.lines().skip(1).map(|line| line.split_whitespace());

@@ -1,4 +1,4 @@
-//! `docs/cli.md` is what the table of commands says. `UPDATE=1` writes it.
+//! Checks that `docs/cli.md` matches the table of commands. `UPDATE=1` rewrites it.
 
 #[test]
 fn the_page_of_commands_is_current() {

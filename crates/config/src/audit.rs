@@ -24,7 +24,7 @@ pub struct AuditSink {
     pub rotate_max_files: usize,
 }
 
-/// An object, also where a block of HCL has made a list of one of it.
+/// Returns an object, or the only element of the list that an HCL block creates.
 fn object(value: &Value) -> Option<&Map<String, Value>> {
     match value {
         Value::Object(fields) => Some(fields),
@@ -33,7 +33,7 @@ fn object(value: &Value) -> Option<&Map<String, Value>> {
     }
 }
 
-/// The sink, if requests are to be written down.
+/// Returns the audit sink, if audit logging is enabled.
 pub(crate) fn read(reader: &mut Reader<'_>) -> Option<AuditSink> {
     let given = reader.any("audit.sink");
     if !reader.flag("audit.enabled") || object(&given).is_some_and(Map::is_empty) {

@@ -21,7 +21,7 @@ pub struct AutoConfigSettings {
     pub addresses: Vec<IpAddr>,
     /// This server issues certificates to agents whose token can write their node.
     pub gives_certificates: bool,
-    /// Whom this server configures.
+    /// Rules for the clients that this server configures.
     pub authorizer: Option<Authorizer>,
 }
 
@@ -36,12 +36,12 @@ pub enum AutoConfigMethod {
         token: Token,
         /// File that it is in.
         file: Option<PathBuf>,
-        /// Servers to ask.
+        /// Addresses of the servers.
         servers: Vec<String>,
     },
 }
 
-/// Whom a server configures.
+/// Authorization rules for `auto_config` requests.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Authorizer {
     /// Requirements for JWTs, in the format of an auth method of type `jwt`.
@@ -181,7 +181,7 @@ fn check_client(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Str
     }
 }
 
-/// The authorizer as `/v1/agent/self` shows it.
+/// Returns the authorizer as `/v1/agent/self` shows it.
 pub(crate) fn authorizer_json(config: &Config) -> Value {
     let authorizer = config.auto_config.authorizer.as_ref();
     let mut method = json!({

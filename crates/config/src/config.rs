@@ -1,4 +1,4 @@
-//! The validated configuration: what the agent runs on. Made by [`crate::load`] only; every value has been checked.
+//! Validated configuration of the agent. Only [`crate::load`] creates it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -13,16 +13,16 @@ use crate::peering::Peering;
 use crate::tls::Tls;
 use crate::xds::Xds;
 
-/// Everything that an agent is told at its start.
+/// Complete configuration of an agent.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
     /// Datacenter, lower case.
     pub datacenter: String,
-    /// Datacenter that owns what is global; the own one unless told otherwise.
+    /// Datacenter that owns global data. Defaults to the local one.
     pub primary_datacenter: String,
     /// Keys that are copied from another datacenter.
     pub kv_replication: KvReplication,
-    /// Name of this node; the host name unless told otherwise.
+    /// Name of this node. Defaults to the host name.
     pub node_name: String,
     /// Identity of this node, lower case UUID; `None` means the one kept in the data directory, or a new one.
     pub node_id: Option<String>,
@@ -36,7 +36,7 @@ pub struct Config {
     pub bootstrap: bool,
     /// Number of servers to wait for before the first election; 0 when not used.
     pub bootstrap_expect: u32,
-    /// Recovery to obey once; `None` when there is none.
+    /// Raft recovery to apply once, if any.
     pub recover_raft: Option<RaftRecovery>,
     /// Derive the node ID from the datacenter and node name.
     pub node_id_from_name: bool,
@@ -47,13 +47,13 @@ pub struct Config {
 
     /// Address that RPC and, by default, gossip listen on; may be unspecified (`0.0.0.0`).
     pub bind_addr: IpAddr,
-    /// Address told to the LAN; never unspecified.
+    /// Address advertised to the LAN; never unspecified.
     pub advertise_addr: IpAddr,
-    /// Address told to the WAN; never unspecified.
+    /// Address advertised to the WAN; never unspecified.
     pub advertise_addr_wan: IpAddr,
-    /// Addresses of the other family told beside these, by tag: `lan_ipv4`, `lan_ipv6`, `wan_ipv4`, `wan_ipv6`.
+    /// Advertised addresses of the other IP family, by tag: `lan_ipv4`, `lan_ipv6`, `wan_ipv4`, `wan_ipv6`.
     pub other_addresses: BTreeMap<&'static str, IpAddr>,
-    /// Addresses that HTTP and DNS listen on unless `addresses` says otherwise.
+    /// Default listen addresses for HTTP and DNS; `addresses` overrides them.
     pub client_addrs: Vec<IpAddr>,
     /// Listening addresses of single interfaces.
     pub addresses: Addresses,
@@ -82,14 +82,14 @@ pub struct Config {
 
     /// DNS domain, without the dot at the end (`consul`).
     pub domain: String,
-    /// Second DNS domain, without the dot at the end; `None` when there is none.
+    /// Alternative DNS domain without the trailing dot, if any.
     pub alt_domain: Option<String>,
-    /// Settings of the DNS answers.
+    /// DNS settings.
     pub dns: Dns,
     /// Upstream DNS servers in order of preference.
     pub recursors: Vec<SocketAddr>,
 
-    /// Addresses or names (with or without a port) to join until one answers.
+    /// Addresses or names, with optional ports, to join until one responds.
     pub retry_join: Vec<String>,
     /// The same for the WAN pool.
     pub retry_join_wan: Vec<String>,
@@ -150,7 +150,7 @@ pub struct Config {
     pub performance: Performance,
     /// Log entries between snapshots.
     pub raft_snapshot_threshold: u64,
-    /// Time between looks at whether a snapshot is due.
+    /// Interval for checking whether a snapshot is due.
     pub raft_snapshot_interval: Duration,
     /// Log entries kept behind a snapshot.
     pub raft_trailing_logs: u64,
@@ -168,7 +168,7 @@ pub struct Config {
     pub reconnect_timeout: Duration,
     /// The same for the WAN pool.
     pub reconnect_timeout_wan: Duration,
-    /// Limits on what clients may do.
+    /// Limits for clients.
     pub limits: Limits,
     /// Return WAN addresses to other datacenters.
     pub translate_wan_addrs: bool,
@@ -199,11 +199,11 @@ pub struct Config {
 /// Listening addresses of single interfaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Addresses {
-    /// DNS; `client_addr` unless told otherwise.
+    /// DNS; defaults to `client_addr`.
     pub dns: Vec<IpAddr>,
-    /// HTTP; `client_addr` unless told otherwise.
+    /// HTTP; defaults to `client_addr`.
     pub http: Vec<IpAddr>,
-    /// HTTPS; `client_addr` unless told otherwise.
+    /// HTTPS; defaults to `client_addr`.
     pub https: Vec<IpAddr>,
     /// Paths of unix sockets for HTTP.
     pub http_sockets: Vec<PathBuf>,
@@ -237,7 +237,7 @@ pub struct Ports {
     pub server: u16,
     /// Ports that sidecars without a port get theirs from; `None` when they must give one.
     pub sidecars: Option<(u16, u16)>,
-    /// First and last port on which proxies expose what checks ask.
+    /// First and last port on which proxies expose health check endpoints.
     pub exposed: (u16, u16),
 }
 
@@ -257,7 +257,7 @@ pub enum LogLevel {
 }
 
 impl LogLevel {
-    /// The level as `tracing` and filters spell it.
+    /// Returns the level as `tracing` and filters spell it.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -297,9 +297,9 @@ pub struct GossipEncryption {
     pub key: Option<Vec<u8>>,
     /// More keys that are accepted.
     pub also: Vec<Vec<u8>>,
-    /// Refuse what is not encrypted.
+    /// Rejects unencrypted messages.
     pub verify_incoming: bool,
-    /// Encrypt what is sent.
+    /// Encrypts outgoing messages.
     pub verify_outgoing: bool,
     /// Keep no keys in the data directory.
     pub disable_keyring_file: bool,
@@ -323,7 +323,7 @@ impl std::fmt::Debug for GossipEncryption {
 pub struct GossipTiming {
     /// Time between rounds of gossip.
     pub gossip_interval: Duration,
-    /// Random members told in a round.
+    /// Number of random members that receive gossip in each round.
     pub gossip_nodes: u32,
     /// Time between probes.
     pub probe_interval: Duration,
@@ -342,11 +342,11 @@ pub struct Connect {
     pub enabled: bool,
     /// Settings of a new authority, under the names of the API.
     pub ca_config: serde_json::Map<String, serde_json::Value>,
-    /// Config entries that a leader writes where there are none of the name.
+    /// Config entries that the leader creates if they do not exist.
     pub bootstrap_entries: Vec<ConfigEntry>,
 }
 
-/// Limits on what clients may do.
+/// Limits for clients.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Limits {
     /// HTTP connections from one address.
@@ -357,7 +357,7 @@ pub struct Limits {
     pub rpc_rate: Option<f64>,
     /// Requests that may go at once beyond the rate.
     pub rpc_max_burst: u32,
-    /// Limits on what is asked of a server; `None` for none.
+    /// Rate limits for requests to a server, if any.
     pub requests: Option<RequestLimits>,
     /// Largest value of a key, bytes.
     pub kv_max_value_size: usize,
@@ -382,7 +382,7 @@ pub struct RequestLimits {
     pub write_rate: Option<f64>,
 }
 
-/// Settings of the DNS answers.
+/// DNS settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dns {
     /// Allow any server to answer.
@@ -391,7 +391,7 @@ pub struct Dns {
     pub max_stale: Duration,
     /// Use the agent's cache.
     pub use_cache: bool,
-    /// Oldest kept answer that is taken when it cannot be followed; zero for any.
+    /// Maximum age of a cached result that cannot be refreshed; zero for no limit.
     pub cache_max_age: Duration,
     /// TTL of node answers.
     pub node_ttl: Duration,
@@ -454,7 +454,7 @@ pub struct Acl {
 /// Replication of keys from another datacenter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KvReplication {
-    /// From where; empty when there are no prefixes.
+    /// Source datacenter; empty without prefixes.
     pub source_datacenter: String,
     /// All keys that begin with one of them.
     pub prefixes: Vec<String>,
@@ -467,14 +467,14 @@ pub enum DownPolicy {
     Allow,
     /// Deny everything.
     Deny,
-    /// Go on with what was known, however old; deny what was not.
+    /// Use cached tokens of any age, and deny all others.
     ExtendCache,
     /// The same, and never wait for a server when anything is known.
     AsyncCache,
 }
 
 impl DownPolicy {
-    /// The word of the configuration.
+    /// Returns the value as written in the configuration.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -491,13 +491,13 @@ impl DownPolicy {
 pub struct AclTokens {
     /// Of requests that bring none.
     pub default: Token,
-    /// Of what the agent does by itself.
+    /// Token for the agent's internal requests.
     pub agent: Token,
     /// Registers the services and checks of configuration files.
     pub file_registration: Token,
     /// Token for DNS lookups.
     pub dns: Token,
-    /// May use this agent when no server can be asked.
+    /// Token for access to this agent while no server is reachable.
     pub agent_recovery: Token,
     /// Token of all rights that the leader makes.
     pub initial_management: Token,
@@ -520,12 +520,12 @@ pub struct Ui {
     pub metrics: Option<UiMetrics>,
 }
 
-/// The Prometheus that the web page may ask through the agent.
+/// Prometheus server that the web UI can query through the agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UiMetrics {
     /// Its address, without a slash at the end.
     pub base_url: String,
-    /// Paths that may be asked for; each begins with `/`.
+    /// Allowed paths; each begins with `/`.
     pub paths: Vec<String>,
     /// Names and values of headers that it gets.
     pub headers: Vec<(String, String)>,
@@ -534,9 +534,9 @@ pub struct UiMetrics {
 /// Settings of the HTTP interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Http {
-    /// Headers added to every answer.
+    /// Headers added to every response.
     pub response_headers: TextMap,
-    /// Answer `?cached` from the agent's cache.
+    /// Serves `?cached` from the agent's cache.
     pub use_cache: bool,
     /// Path prefixes that are refused.
     pub block_endpoints: Vec<String>,
@@ -617,7 +617,7 @@ pub struct Telemetry {
 /// Traces for a collector of OpenTelemetry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Traces {
-    /// URL of the collector; `/v1/traces` comes after it.
+    /// URL of the collector; `/v1/traces` is appended.
     pub endpoint: String,
     /// Headers for it.
     pub headers: TextMap,

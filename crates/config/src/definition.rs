@@ -99,7 +99,7 @@ fn converted(kind: FieldKind, value: &Value, display_name: &str, notes: &mut Dia
     }
 }
 
-/// One entry of a map.
+/// Reads one entry of a map.
 fn entry(kind: FieldKind, value: &Value, display_name: &str, notes: &mut Diagnostics) -> Value {
     match kind {
         FieldKind::TextListMap => converted(FieldKind::TextList, value, display_name, notes),

@@ -1,5 +1,5 @@
-//! Config entries as users write them (over HTTP, in files for `consul config write`, in the agent's configuration),
-//! brought to the one form that is kept. What an entry means together with others is the servers' to check.
+//! Normalization of config entries from HTTP requests, `consul config write` and the agent's configuration. The servers
+//! validate the relations between entries.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -53,7 +53,7 @@ pub struct ParsedEntry {
 }
 
 impl ParsedEntry {
-    /// A warning about the keys that were left out; `None` when there are none.
+    /// Returns a warning about the keys that were left out; `None` when there are none.
     #[must_use]
     pub fn warning(&self) -> Option<String> {
         let keys = self.unknown_keys.iter().map(|key| format!("{key:?}")).collect::<Vec<_>>().join(", ");
@@ -63,10 +63,10 @@ impl ParsedEntry {
     }
 }
 
-/// The document of a file's text, HCL or JSON, as it is: blocks of HCL are lists of objects.
+/// Parses HCL or JSON without normalization: HCL blocks become lists of objects.
 ///
 /// # Errors
-/// When the text is neither; with the line.
+/// Returns the syntax error with its line.
 pub fn parse_document(text: &str) -> Result<Value, String> {
     hcl::parse(text).map(|document| Value::Object(document.root)).map_err(|error| error.to_string())
 }
@@ -74,7 +74,7 @@ pub fn parse_document(text: &str) -> Result<Value, String> {
 /// Reads an entry from a file's text, HCL or JSON.
 ///
 /// # Errors
-/// When the text is neither, or no entry.
+/// Fails when the text has a syntax error or is not a config entry.
 pub fn parse_entry(text: &str) -> Result<ParsedEntry, EntryError> {
     let document = hcl::parse(text).map_err(|error| EntryError::Syntax(error.to_string()))?;
     read_entry(&Value::Object(document.root))
@@ -84,7 +84,7 @@ pub fn parse_entry(text: &str) -> Result<ParsedEntry, EntryError> {
 /// them, blocks of HCL (lists of one object) for objects.
 ///
 /// # Errors
-/// When it is no entry of a known kind, or does not have its form.
+/// Fails when the kind is unknown or a field is invalid.
 pub fn read_entry(value: &Value) -> Result<ParsedEntry, EntryError> {
     let Value::Object(given) = value else { return Err(EntryError::NotAnObject(go_kind(value))) };
     let kind = given.get("Kind").or_else(|| given.get("kind")).ok_or(EntryError::NoKind)?;
@@ -117,12 +117,12 @@ pub fn read_entry(value: &Value) -> Result<ParsedEntry, EntryError> {
     Ok(ParsedEntry { entry, unknown_keys: reading.unknown_keys })
 }
 
-/// A name without what users may vary.
+/// Normalizes the spelling of a field name.
 fn simple(name: &str) -> String {
     name.chars().filter(|letter| *letter != '_').map(|letter| letter.to_ascii_lowercase()).collect()
 }
 
-/// The name that Go has for a value's type.
+/// Returns Go's name for the type of a value.
 fn go_kind(value: &Value) -> &'static str {
     match value {
         Value::Null => "nil",
@@ -163,7 +163,7 @@ impl Reading {
         done
     }
 
-    /// The value in its form; `None` for null and for what does not fit, which is noted.
+    /// Normalizes a value. Returns `None` for null and for invalid values, which are recorded.
     fn value(&mut self, shape: EntryShape, value: &Value, path: &str) -> Option<Value> {
         match (shape, value) {
             (_, Value::Null) => None,
@@ -283,7 +283,7 @@ impl Reading {
         }
     }
 
-    /// A text out of a few, or the name of the only namespace or partition, which is not kept.
+    /// Reads an enum value, or the name of the default namespace or partition, which is not stored.
     fn named_value(&mut self, shape: EntryShape, text: &str, path: &str) -> Option<Value> {
         match shape {
             EntryShape::OneOf(texts) if !text.is_empty() && !texts.contains(&text) => {
@@ -313,7 +313,7 @@ impl Reading {
         self.refuse(format!("'{path}' expected type '{wanted}', got unconvertible type '{got}'"))
     }
 
-    /// An object, or the objects of HCL blocks laid over each other.
+    /// Returns an object, or the merged objects of several HCL blocks.
     fn objects(&mut self, value: &Value, path: &str) -> Option<Map<String, Value>> {
         match value {
             Value::Object(object) => Some(object.clone()),
@@ -333,7 +333,7 @@ impl Reading {
     }
 }
 
-/// Free values with HCL blocks (lists of one object) as objects.
+/// Converts HCL blocks (lists with one object) in free-form values to objects.
 fn plain(value: Value, depth: usize) -> Value {
     match value {
         Value::Object(map) if depth > 0 => {
@@ -357,7 +357,7 @@ fn whole(number: &serde_json::Number) -> i64 {
     number.as_i64().unwrap_or_else(|| number.as_f64().unwrap_or_default() as i64)
 }
 
-/// A number as Go writes it: whole ones without a fraction; with the precision of 32 bits, which Consul keeps.
+/// Formats a number like Consul: with 32-bit precision, and integers without a fraction.
 fn short_number(number: f64) -> Value {
     if number.fract() == 0.0 && number.abs() < 1e15 {
         return (number as i64).into();
@@ -365,7 +365,7 @@ fn short_number(number: f64) -> Value {
     (number as f32).to_string().parse::<f64>().unwrap_or(number).into()
 }
 
-/// A duration as Go writes it; empty for zero.
+/// Formats a duration like Go; empty for zero.
 fn duration_text(nanos: i64) -> String {
     let text = format_duration(Duration::from_nanos(nanos.unsigned_abs()));
     match nanos {

@@ -29,7 +29,7 @@ pub struct Interface {
 }
 
 impl Interface {
-    /// An interface of which only the name and the address are known.
+    /// Creates an interface from a name and an address.
     #[must_use]
     pub fn new(name: &str, ip: IpAddr) -> Self {
         Self { name: name.to_owned(), ip, prefix: if ip.is_ipv4() { 32 } else { 128 }, mtu: 0, flags: Vec::new() }
@@ -37,13 +37,13 @@ impl Interface {
 }
 
 impl Host {
-    /// Private IPv4 addresses of the host, without those of the loopback interface.
+    /// Returns private IPv4 addresses of the host, without those of the loopback interface.
     #[must_use]
     pub fn private_ipv4(&self) -> Vec<Ipv4Addr> {
         self.ipv4().filter(|ip| is_private(*ip)).collect()
     }
 
-    /// Global IPv6 addresses of the host.
+    /// Returns global IPv6 addresses of the host.
     #[must_use]
     pub fn global_ipv6(&self) -> Vec<IpAddr> {
         let global = |ip: &IpAddr| matches!(ip, IpAddr::V6(v6) if !v6.is_loopback() && !v6.is_unicast_link_local());

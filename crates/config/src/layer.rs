@@ -1,4 +1,4 @@
-//! One source of settings, checked against the schema: unknown keys, types, and what is not available.
+//! One source of settings, checked against the schema for unknown keys, wrong types and unsupported features.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// The format that a file name's ending stands for.
+    /// Returns the format for the extension of a file name.
     #[must_use]
     pub fn of_name(name: &str) -> Option<Self> {
         match name.rsplit_once('.')?.1 {
@@ -63,7 +63,7 @@ impl Layer {
     pub(crate) fn of_source(source: &Source) -> Self {
         let mut layer = Self::default();
         let name: Arc<str> = Arc::from(source.name.as_str());
-        // An empty file is one that somebody is still going to write.
+        // An empty file is a placeholder.
         if source.format == Format::Json
             && !source.text.trim().is_empty()
             && let Err(error) = serde_json::from_str::<Value>(&source.text)
@@ -81,7 +81,7 @@ impl Layer {
         layer
     }
 
-    /// A flag of the command line, already known to exist.
+    /// Creates a layer from a known command-line flag.
     pub(crate) fn of_flag(setting: &'static Setting, text: &str) -> Self {
         let mut layer = Self::default();
         let origin = Origin { source: Arc::from(format!("flag -{}", setting.flag)), line: None };
@@ -231,7 +231,7 @@ fn typed(kind: Kind, value: &Value, display_name: &str) -> Result<Value, String>
     }
 }
 
-/// The objects of a value that is one or a list of some.
+/// Returns the objects of a value that is an object or a list of objects.
 pub(crate) fn objects(value: &Value) -> Option<Vec<&Map<String, Value>>> {
     match value {
         Value::Object(object) => Some(vec![object]),
@@ -240,12 +240,12 @@ pub(crate) fn objects(value: &Value) -> Option<Vec<&Map<String, Value>>> {
     }
 }
 
-/// A whole number, also when it was written as `8500.0`.
+/// Reads an integer, which can be written as `8500.0`.
 pub(crate) fn whole(value: &Value) -> Option<i64> {
     value.as_i64().or_else(|| value.as_f64().filter(|n| n.fract() == 0.0 && n.abs() < 9.0e15).map(|n| n as i64))
 }
 
-/// Go's name of a value's type, as Consul's messages have it.
+/// Returns Go's name for the type of a value, as in Consul's messages.
 pub(crate) fn type_name(value: &Value) -> &'static str {
     match value {
         Value::Null => "nil",
@@ -271,7 +271,7 @@ fn flag_value(kind: Kind, text: &str) -> Result<Value, String> {
     }
 }
 
-/// A truth value as Go's flags accept it.
+/// Parses a boolean like Go's flags.
 #[must_use]
 pub fn parse_bool(text: &str) -> Option<bool> {
     match text {

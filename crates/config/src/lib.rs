@@ -1,6 +1,5 @@
-//! The configuration: schema, parse, merge, validate, render. Pure: text and facts about the host go in, a checked
-//! [`Config`] or a list of all problems comes out. Reading files and asking the host for its name and addresses is the
-//! caller's.
+//! Agent configuration: schema, parser, merge, validation and output. The crate is pure: it takes text and facts about
+//! the host, and returns a validated [`Config`] or all problems. The caller reads the files and inspects the host.
 
 mod audit;
 mod auto_config;

@@ -12,7 +12,7 @@ pub(crate) fn addresses(reader: &mut Reader<'_>, client_addrs: &[IpAddr]) -> Add
     let or_default = |given: Vec<IpAddr>| if given.is_empty() { client_addrs.to_vec() } else { given };
     Addresses {
         dns: or_default(reader.ips("addresses.dns")),
-        // Who asks for a socket alone does not want a port beside it.
+        // If only a Unix socket is configured, no port is opened.
         http: if http_sockets.is_empty() { or_default(http) } else { http },
         https: or_default(reader.ips("addresses.https")),
         http_sockets,
@@ -141,7 +141,7 @@ fn exposed_ports(reader: &mut Reader<'_>) -> (u16, u16) {
     (first, last)
 }
 
-/// No two listeners on one address. TCP only: all of these are.
+/// Checks that no two TCP listeners have the same address.
 pub(crate) fn check_listeners(reader: &mut Reader<'_>, config: &Config) {
     let mut taken: Vec<(IpAddr, u16, &str)> = Vec::new();
     let (ports, addresses) = (&config.ports, &config.addresses);

@@ -24,7 +24,7 @@ pub struct Inputs {
     pub fragments: Vec<String>,
 }
 
-/// A configuration and what deserves a word of warning.
+/// Configuration with its warnings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Loaded {
     /// The configuration.
@@ -40,7 +40,7 @@ pub struct Loaded {
 pub struct MergedValues(Values);
 
 impl MergedValues {
-    /// A key's value; null for an unknown one.
+    /// Returns a key's value; null for an unknown one.
     #[must_use]
     pub fn get(&self, key: &str) -> &Value {
         self.0.get(key).map_or(&Value::Null, |(value, _)| value)
@@ -58,7 +58,7 @@ impl MergedValues {
         })
     }
 
-    /// The keys whose values differ, in the order of their names.
+    /// Returns the keys whose values differ, in the order of their names.
     pub fn changed<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'static Setting> + 'a {
         self.0.iter().filter(|(key, (value, _))| other.get(key) != value).filter_map(|(key, _)| setting(key))
     }
@@ -73,7 +73,7 @@ pub fn load(inputs: &Inputs, host: &Host) -> Result<Loaded, Problems> {
     let mut merged = Merged::defaults();
     if inputs.dev {
         let source = Source { name: String::new(), format: Format::Json, text: DEV_OVERLAY.to_owned() };
-        // What has no effect deserves no warning where the user did not ask for it.
+        // Ignored settings only cause a warning if the user set them.
         merged.add(Layer { without_effect: Vec::new(), ..Layer::of_source(&source) });
     }
     let flags: Vec<Layer> = replace_old_flags(&inputs.flags)
@@ -95,7 +95,7 @@ pub fn load(inputs: &Inputs, host: &Host) -> Result<Loaded, Problems> {
         warnings.push(format!("{} will have no effect: {reason}", keys.join(", ")));
     }
     if problems.iter().any(|problem| problem.in_parsing && problem.origin.line.is_none()) {
-        // A file is missing as a whole: what the rest lacks says nothing.
+        // A whole file is missing, so errors about missing settings would be misleading.
         return Err(Problems(problems));
     }
     let (config, found) = validate(&values, inputs.dev, host, &mut warnings);
@@ -106,7 +106,7 @@ pub fn load(inputs: &Inputs, host: &Host) -> Result<Loaded, Problems> {
     }
 }
 
-/// The service definitions of files, in the shape of the HTTP registration; whatever else they hold is checked and left.
+/// Returns the service definitions of files in the format of the HTTP API. Other settings are checked and ignored.
 pub fn services(files: &[Source]) -> Result<Vec<Value>, Problems> {
     let (mut found, mut problems) = (Vec::new(), Vec::new());
     for layer in files.iter().map(Layer::of_source) {

@@ -12,7 +12,7 @@ pub struct Network {
     bits: u8,
 }
 
-/// Networks that routers do not forward to the outside (RFC 6890), without those that nobody can have.
+/// Networks that are not globally routable (RFC 6890), except those that no host can use.
 pub(crate) const SPECIAL: &[&str] = &[
     "10.0.0.0/8",
     "100.64.0.0/10",
@@ -38,7 +38,7 @@ pub(crate) fn is_private_network(ip: IpAddr) -> bool {
 }
 
 impl Network {
-    /// The network that an address is in.
+    /// Returns the network that an address is in.
     pub(crate) fn of(ip: IpAddr, bits: u8) -> Self {
         let first = match ip {
             IpAddr::V4(ip) => {

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use crate::read::Reader;
 use crate::xds::{TLS_ADDRESSES, TLS_PORT, listen_addresses};
 
-/// Port of gRPC with TLS on a server that says nothing else.
+/// Default port for gRPC with TLS on servers.
 const DEFAULT_PORT: u16 = 8503;
 
 /// Cluster peering.
@@ -19,7 +19,7 @@ pub struct Peering {
     pub is_port_given: bool,
 }
 
-/// `has_mesh` is whether there is a certificate authority, without which peers cannot connect.
+/// Reads the peering settings. `has_mesh` is true if the Connect CA is enabled, which peers require.
 pub(crate) fn peering(reader: &mut Reader<'_>, client_addrs: &[IpAddr], has_mesh: bool) -> Peering {
     let (enabled, is_port_given) = (reader.flag("peering.enabled"), reader.is_set(TLS_PORT));
     let port = if is_port_given { reader.port(TLS_PORT) } else { Some(DEFAULT_PORT) };

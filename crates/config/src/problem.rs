@@ -32,7 +32,7 @@ pub struct Problem {
     pub in_parsing: bool,
 }
 
-/// All that is wrong; never empty. `Display` is what the user sees.
+/// Nonempty list of configuration errors. `Display` formats them for the user.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Problems(pub Vec<Problem>);
 

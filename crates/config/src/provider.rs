@@ -1,5 +1,4 @@
-//! Entries of `retry_join` that name a provider instead of an address: `provider=aws tag_key=role tag_value=consul`.
-//! This reads them; the agent asks the provider.
+//! Parser for cloud auto-join entries in `retry_join`, such as `provider=aws tag_key=role tag_value=consul`.
 
 use std::collections::BTreeMap;
 
@@ -128,7 +127,7 @@ fn pairs(entry: &str) -> BTreeMap<String, String> {
     pairs
 }
 
-/// The text up to the quote, and what comes after it.
+/// Splits a text at the closing quote.
 fn quoted(text: &str, quote: char) -> (String, &str) {
     let (mut value, mut is_escaped) = (String::new(), false);
     for (at, letter) in text.char_indices() {

@@ -74,7 +74,7 @@ impl<'a> Reader<'a> {
         self.value(key).and_then(Value::as_f64).unwrap_or_default()
     }
 
-    /// A whole number of at least `least`, with Consul's words where it is below.
+    /// Reads an integer of at least `least`. The error has Consul's wording.
     pub(crate) fn count(&mut self, key: &'static str, least: u32) -> u64 {
         let number = self.int(key);
         if number < i64::from(least) || number > i64::from(u32::MAX) {
@@ -87,7 +87,7 @@ impl<'a> Reader<'a> {
         u64::try_from(number).unwrap_or(u64::from(least))
     }
 
-    /// A whole number of 0 to 100.
+    /// Reads an integer from 0 to 100.
     pub(crate) fn percent(&mut self, key: &'static str) -> u8 {
         let number = self.int(key);
         let percent = u8::try_from(number).ok().filter(|percent| *percent <= 100);
@@ -108,7 +108,7 @@ impl<'a> Reader<'a> {
         usize::try_from(self.count(key, least)).unwrap_or_default()
     }
 
-    /// A port; `None` where it is off: zero or negative.
+    /// Reads a port. Zero and negative values disable it and result in `None`.
     pub(crate) fn port(&mut self, key: &'static str) -> Option<u16> {
         let number = self.int(key);
         if number <= 0 {
@@ -137,7 +137,7 @@ impl<'a> Reader<'a> {
         self.value(key).and_then(Value::as_array).cloned().unwrap_or_default()
     }
 
-    /// The values of a key that may be one or a list.
+    /// Returns the values of a key that may be one or a list.
     pub(crate) fn list_of_any(&self, key: &str) -> Vec<Value> {
         match self.value(key) {
             None | Some(Value::Null) => Vec::new(),
@@ -202,7 +202,7 @@ impl<'a> Reader<'a> {
         ips
     }
 
-    /// Addresses, and the paths of unix sockets (`unix:///path`) among them.
+    /// Returns addresses, and the paths of unix sockets (`unix:///path`) among them.
     pub(crate) fn ips_and_sockets(&mut self, key: &'static str) -> (Vec<IpAddr>, Vec<PathBuf>) {
         let text = self.text(key);
         let expanded = match self.host.expand(&text) {
@@ -227,7 +227,7 @@ impl<'a> Reader<'a> {
         (ips, sockets)
     }
 
-    /// One address, or none where nothing is set.
+    /// Reads one address, or `None` if it is not set.
     pub(crate) fn one_ip(&mut self, key: &'static str) -> Option<IpAddr> {
         let ips = self.ips(key);
         if ips.len() > 1 {
@@ -236,7 +236,7 @@ impl<'a> Reader<'a> {
         ips.first().copied()
     }
 
-    /// A list whose entries may be templates for one or several addresses.
+    /// Reads a list and expands its address templates.
     pub(crate) fn expanded_list(&mut self, key: &'static str) -> Vec<String> {
         let mut expanded = Vec::new();
         for text in self.text_list(key) {

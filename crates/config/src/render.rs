@@ -7,21 +7,20 @@ use crate::layer::{Format, Source};
 use crate::load::{Inputs, load};
 use crate::problem::Problems;
 
-/// A configuration file in the making. The operator makes its files with this, so that they cannot drift from what the
-/// agent reads.
+/// Builder for a configuration file. The operator uses it, so that its files always match the agent's schema.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Draft {
     root: Map<String, Value>,
 }
 
 impl Draft {
-    /// An empty file.
+    /// Creates an empty file.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Sets a key by its full name (`ports.http`), replacing what was there.
+    /// Sets or replaces a key by its full name (`ports.http`).
     #[must_use]
     pub fn set(mut self, key: &str, value: impl Into<Value>) -> Self {
         let mut sections: Vec<&str> = key.split('.').collect();
@@ -39,8 +38,7 @@ impl Draft {
         self
     }
 
-    /// The file's text, after the agent's own loading accepted it. The facts that only the agent's host knows (name,
-    /// addresses) are taken from `host`.
+    /// Validates the file like the agent does, and returns its text. `host` supplies the host name and addresses.
     pub fn render(&self, host: &Host) -> Result<String, Problems> {
         let text = format!("{:#}\n", Value::Object(self.root.clone()));
         let source = Source { name: "rendered".to_owned(), format: Format::Json, text: text.clone() };

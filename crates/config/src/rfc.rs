@@ -93,7 +93,7 @@ const RFCS: &[(u32, &[&str])] = &[
 /// Returns the networks of an RFC.
 ///
 /// # Errors
-/// When the number is not in the table; the text lists those that are.
+/// Fails when the RFC is unknown; the error lists the known ones.
 pub(crate) fn networks(number: &str) -> Result<&'static [&'static str], String> {
     let wanted = number.trim().parse::<u32>().ok();
     RFCS.iter().find(|(known, _)| Some(*known) == wanted).map(|(_, networks)| *networks).ok_or_else(|| {

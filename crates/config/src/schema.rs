@@ -1,8 +1,8 @@
 //! Every key of the configuration, declared once: name, type, default, meaning, flag, and how far Concord has it.
 //!
-//! The rows are in `schema/settings.rs` (what works) and `schema/foreign.rs` (what Consul has besides); `schema/renamed.rs`
-//! has the old names of settings. The fields of
-//! service and check definitions are in `schema/definitions.rs`. Files, flags, help and rendering all read these.
+//! `schema/settings.rs` lists the supported settings, `schema/ignored.rs` Consul's other settings, and
+//! `schema/renamed.rs` their old names. `schema/definitions.rs` has the fields of service and check definitions. Files,
+//! flags, help and output all use these tables.
 
 mod auto_config;
 mod definitions;
@@ -54,7 +54,7 @@ pub enum Kind {
 pub enum Support {
     /// It works.
     Works,
-    /// Accepted in silence, because there is nothing to do for it.
+    /// Accepted without a warning, because it requires no action.
     NoOp,
     /// Accepted with a warning that gives this reason, unless it has the default value.
     NoEffect(&'static str),
@@ -65,7 +65,7 @@ pub enum Support {
 pub struct Setting {
     /// Full name with dots, as `dns_config.allow_stale`.
     pub key: &'static str,
-    /// Another name that means the same; empty when there is none.
+    /// Alternative name, or empty.
     pub alias: &'static str,
     /// Type.
     pub kind: Kind,
@@ -103,20 +103,20 @@ impl Setting {
     }
 }
 
-/// All rows.
+/// Returns all rows.
 pub fn settings() -> impl Iterator<Item = &'static Setting> {
     let own = settings::SETTINGS.iter().chain(auto_config::INTRODUCTION);
     own.chain(peering::PEERING).chain(tls::FLAT).chain(tls::BLOCKS.as_flattened()).chain(ignored::FOREIGN)
 }
 
-/// The row of a key (ignoring case) or of its alias.
+/// Returns the row of a key (ignoring case) or of its alias.
 #[must_use]
 pub fn setting(key: &str) -> Option<&'static Setting> {
     settings()
         .find(|row| row.key.eq_ignore_ascii_case(key) || (!row.alias.is_empty() && row.alias.eq_ignore_ascii_case(key)))
 }
 
-/// The row that a flag of `consul agent` sets.
+/// Returns the row that a flag of `consul agent` sets.
 #[must_use]
 pub fn setting_of_flag(flag: &str) -> Option<&'static Setting> {
     settings().find(|row| !row.flag.is_empty() && row.flag == flag)

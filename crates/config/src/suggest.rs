@@ -1,6 +1,6 @@
 //! The closest of several names to one that does not exist.
 
-/// Returns the candidate with the fewest edits, if it is close enough to be what was meant.
+/// Returns the candidate with the smallest edit distance, if it is close enough to be a typo.
 pub fn closest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let name = name.to_ascii_lowercase();
     let allowed = (name.chars().count() / 3).clamp(1, 4);

@@ -44,7 +44,7 @@ pub enum TemplateError {
     NoAddress(String),
 }
 
-/// The text that a template stands for. Parts without an address are empty; a template without any is an error.
+/// Evaluates a template. Parts without an address are empty; a template without any address is an error.
 pub(crate) fn evaluate(host: &Host, text: &str) -> Result<String, TemplateError> {
     let done = run::evaluate(host, text)?;
     if done.trim().is_empty() && !text.trim().is_empty() {
@@ -81,8 +81,7 @@ fn source(host: &Host, words: &[&str]) -> Option<Value> {
     })
 }
 
-/// Private or public addresses that others can reach; those of the interface with the default route first, and IPv4
-/// before IPv6.
+/// Returns the reachable private or public addresses: those of the default route first, and IPv4 before IPv6.
 fn usable(host: &Host, private: bool) -> Vec<Interface> {
     let wanted = |found: &&Interface| address_has(found.ip, "forwardable") && is_private_network(found.ip) == private;
     let mut found: Vec<Interface> = host.interfaces.iter().filter(wanted).cloned().collect();
@@ -94,7 +93,7 @@ fn addresses(found: &[Interface]) -> Vec<IpAddr> {
     found.iter().map(|found| found.ip).collect()
 }
 
-/// IPv4 first, as most peers need.
+/// Returns the addresses of an interface, with IPv4 first.
 fn of_interface(host: &Host, name: &str) -> Vec<IpAddr> {
     let mut ips: Vec<IpAddr> = host.interfaces.iter().filter(|i| i.name == name).map(|i| i.ip).collect();
     ips.sort_by_key(IpAddr::is_ipv6);
@@ -103,7 +102,7 @@ fn of_interface(host: &Host, name: &str) -> Vec<IpAddr> {
 
 type Stepped = Result<Value, String>;
 
-/// One step after the first; `None` for an unknown function.
+/// Applies a function of a pipeline. Returns `None` if it is unknown.
 fn step(host: &Host, words: &[&str], found: Vec<Interface>) -> Option<Stepped> {
     let interfaces = |found: Result<Vec<Interface>, String>| found.map(Value::Interfaces);
     Some(match *words {
@@ -260,7 +259,7 @@ fn sorted(host: &Host, mut found: Vec<Interface>, by: &str) -> Result<Vec<Interf
     Ok(found)
 }
 
-/// Keeps the first of those that are alike and stand beside each other.
+/// Removes consecutive duplicates.
 fn unique(found: Vec<Interface>, by: &str) -> Result<Vec<Interface>, String> {
     let mut selected: Vec<(String, Interface)> = Vec::new();
     for interface in found {
@@ -295,8 +294,8 @@ fn attribute(found: &Interface, what: &str) -> Result<String, String> {
     })
 }
 
-/// An interface with an address some way off: `address +1`, `network +10` (from its first address) or `network -1` (from
-/// its last), `mask 24`.
+/// Applies an offset to the address of an interface: `address +1`, `network +10` (from its first address), `network -1`
+/// (from its last) or `mask 24`.
 fn moved(mut found: Interface, what: &str, by: &str) -> Result<Interface, String> {
     let number: i128 = by.parse().map_err(|_| format!("{by:?} is not a number as +1"))?;
     let network = Network::of(found.ip, found.prefix);
@@ -337,7 +336,7 @@ impl Host {
     /// Replaces `{{ ... }}` by the addresses it names, separated by spaces; other text is returned as it is.
     ///
     /// # Errors
-    /// When the template is wrong, or nothing is left of the text.
+    /// Fails when the template is invalid or its result is empty.
     pub fn expand(&self, text: &str) -> Result<String, TemplateError> {
         if text.contains("{{") { evaluate(self, text) } else { Ok(text.trim().to_owned()) }
     }

@@ -18,7 +18,7 @@ pub struct Tls {
     pub grpc: TlsProtocol,
     /// Require server certificates to be valid for `server.<datacenter>.<domain>`.
     pub verify_server_hostname: bool,
-    /// Name that checks with this agent's TLS want to see instead of the host's; empty for the host's.
+    /// Server name that health checks verify instead of the host name; empty for the host name.
     pub server_name: String,
     /// Use the authorities and the certificate for checks.
     pub for_checks: bool,
@@ -115,7 +115,7 @@ pub(crate) fn tls(reader: &mut Reader<'_>) -> Tls {
         .some_flag("tls.internal_rpc.verify_server_hostname")
         .or_else(|| reader.some_flag("tls.defaults.verify_server_hostname"))
         .unwrap_or_else(|| reader.flag("verify_server_hostname"));
-    // Who wants the right name wants no plain text either.
+    // Host name verification implies outgoing TLS.
     internal_rpc.verify_outgoing |= verify_server_hostname;
     check(reader, &https, "cert_file");
     if internal_rpc != https {
@@ -181,7 +181,7 @@ fn check(reader: &mut Reader<'_>, protocol: &TlsProtocol, key: &'static str) {
     if protocol.cert_file.is_some() != protocol.key_file.is_some() {
         reader.refuse(key, "cert_file and key_file are needed together: give both, or none");
     }
-    // Who gets a certificate from the servers has none at first.
+    // An agent that gets its certificate from the servers starts without one.
     let is_given = reader.flag("auto_encrypt.tls") || reader.flag("auto_config.enabled");
     if protocol.verify_incoming && !protocol.has_authorities() {
         reader.refuse("verify_incoming", "VerifyIncoming set, and no CA certificate provided!");

@@ -31,12 +31,12 @@ const RAFT_MULTIPLIER_MAX: i64 = 10;
 const QUERY_TIME_MAX: Duration = Duration::from_mins(10);
 /// Shortest `reconnect_timeout`.
 const RECONNECT_TIMEOUT_MIN: Duration = Duration::from_hours(8);
-/// Most past versions of one key that may be asked for: a write of the key touches them all.
+/// Maximum number of previous versions of a key. Each write of the key touches all of them.
 const KV_HISTORY_VERSIONS_MAX: u32 = 1000;
 /// Above this size of a value the log of the servers suffers; Consul's own advice.
 const KV_VALUE_SUGGESTED_MAX: usize = 512 * 1024;
 
-/// Checks everything; there is a configuration only where no problem came up.
+/// Validates all settings. Returns a configuration only if it has no problems.
 pub(crate) fn validate(
     values: &Values,
     dev: bool,
@@ -182,7 +182,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
     }
 }
 
-/// A folder is enough to ask for the page, as in Consul.
+/// Reads the UI settings. As in Consul, a directory enables the UI.
 fn ui(reader: &mut Reader<'_>, dev: bool) -> Ui {
     let path = reader.text("ui_config.content_path");
     if !path.chars().all(|c| c.is_ascii_alphanumeric() || "-_/".contains(c)) {

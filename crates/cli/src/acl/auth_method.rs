@@ -38,7 +38,7 @@ commands! { "acl auth-method";
     LIST "list" "Lists ACL auth methods" &[FORMAT, META], list;
 }
 
-/// A value that may be in a file.
+/// Returns a value, or the contents of the file that it names.
 fn value_of(parsed: &Parsed, flag: &str) -> Result<Option<String>, Failure> {
     let read = |argument: &str| data(argument).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     parsed.text(flag).map(read).transpose().map_err(Failure::new)

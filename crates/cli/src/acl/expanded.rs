@@ -21,7 +21,7 @@ type Templated = (String, String);
 /// Description and rules by template and name.
 type Rules = BTreeMap<Templated, (String, String)>;
 
-/// The templated policies that a token or role has, those behind its identities too.
+/// Returns the templated policies of a token or role, including those of its identities.
 fn templated(holder: &Json) -> Vec<Templated> {
     let service = rows(&holder["ServiceIdentities"]).map(|it| (SERVICE.to_owned(), text(it, "ServiceName").to_owned()));
     let node = rows(&holder["NodeIdentities"]).map(|it| (NODE.to_owned(), text(it, "NodeName").to_owned()));
@@ -32,7 +32,7 @@ fn of_policy(policy: &Json) -> Templated {
     (text(policy, "TemplateName").to_owned(), text(&policy["TemplateVariables"], "name").to_owned())
 }
 
-/// Asks for the rules of all templated policies that an expanded token has.
+/// Fetches the rules of all templated policies of an expanded token.
 pub async fn rules(client: &Client, parsed: &Parsed, token: &Json) -> Result<Rules, Failure> {
     let mut rules = Rules::new();
     for of_one in std::iter::once(token).chain(rows(&token["ExpandedRoles"])).flat_map(templated) {
@@ -68,7 +68,7 @@ impl Page {
         self.0.push('\n');
     }
 
-    /// Everything that a token or role has but roles, each kind with its heading.
+    /// Writes the policies and identities of a token or role, with a heading for each kind.
     fn write_links(&mut self, depth: usize, holder: &Json, token: &Json, rules: &Rules) {
         let mut all = rows(&holder["Policies"]).peekable();
         if all.peek().is_some() {
@@ -124,7 +124,7 @@ fn datacenters(of_one: &Json) -> String {
     Some(texts(&of_one["Datacenters"])).filter(|names| !names.is_empty()).unwrap_or_else(|| "all".to_owned())
 }
 
-/// An expanded token: what it has, then what the agent decides where that says nothing.
+/// Formats an expanded token: its own rules, followed by the defaults of the agent.
 pub fn token(token: &Json, with_meta: bool, rules: &Rules) -> String {
     let mut page = Page(token_head(token, with_meta));
     page.write_links(0, token, token, rules);

@@ -1,6 +1,6 @@
 //! `consul acl`.
 
-/// The rows of the commands of a group: constant, verb, synopsis, flags, and what runs.
+/// Defines the commands of a group: constant, verb, synopsis, flags and handler.
 macro_rules! commands {
     ($group:literal; $($constant:ident $verb:literal $synopsis:literal $flags:expr, $run:ident;)*) => {
         $(
@@ -77,7 +77,7 @@ const TEMPLATED_POLICY_FILE: Flag = Flag::new(
 const VARIABLE: Flag =
     Flag::new("var", ValueKind::Text("value"), "Variable of the templated policy, such as name:web.");
 
-/// Makes or replaces an object and shows it; with `-dry-run` only what that would do.
+/// Creates or replaces an object and prints it. With `-dry-run`, only prints the effects.
 async fn put(
     (client, parsed): (&Client, &Parsed),
     below: &[&str],
@@ -94,7 +94,7 @@ async fn put(
     Ok(render(parsed, &created, pretty))
 }
 
-/// Deletes an object; with `-dry-run` says only what that would do.
+/// Deletes an object. With `-dry-run`, only prints the effects.
 async fn delete((client, parsed): (&Client, &Parsed), below: &[&str], wrong: &str, done: String) -> Outcome {
     let datacenter = query_options(parsed).datacenter;
     if parsed.is_set("dry-run") {
@@ -105,7 +105,7 @@ async fn delete((client, parsed): (&Client, &Parsed), below: &[&str], wrong: &st
     Ok(Report::line(done))
 }
 
-/// The variables that `-var` gives.
+/// Returns the variables from `-var`.
 fn variables(parsed: &Parsed) -> Result<Json, Failure> {
     let mut variables = json!({});
     for text in parsed.values("var") {
@@ -119,12 +119,12 @@ fn variables(parsed: &Parsed) -> Result<Json, Failure> {
     Ok(variables)
 }
 
-/// The templated policies that the flags give.
+/// Returns the templated policies from the flags.
 fn templated_policies(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
     templated_policies_of(parsed, "templated-policy", "templated-policy-file")
 }
 
-/// The templated policies that a flag with a name and `-var`, or a flag with a file give.
+/// Returns the templated policies from a name flag with `-var`, or from a file flag.
 fn templated_policies_of(parsed: &Parsed, name_flag: &str, file_flag: &str) -> Result<Vec<Json>, Failure> {
     let variables = variables(parsed)?;
     match (parsed.text(name_flag), parsed.text(file_flag)) {
@@ -145,7 +145,7 @@ fn templated_policies_of(parsed: &Parsed, name_flag: &str, file_flag: &str) -> R
     }
 }
 
-/// The templated policies of a file, HCL or JSON: blocks `TemplatedPolicy "NAME" { Name = "web" }`.
+/// Parses templated policies in HCL or JSON: blocks such as `TemplatedPolicy "NAME" { Name = "web" }`.
 fn templated_policies_in(text: &str) -> Result<Vec<Json>, String> {
     let document = config::parse_document(text)?;
     let mut policies = Vec::new();
@@ -164,7 +164,7 @@ fn templated_policies_in(text: &str) -> Result<Vec<Json>, String> {
     if policies.is_empty() { Err("the file has no TemplatedPolicy".to_owned()) } else { Ok(policies) }
 }
 
-/// The full id of something in a list that starts with what is given.
+/// Expands an ID prefix to the full ID.
 async fn full_id(
     client: &Client,
     parsed: &Parsed,
@@ -184,7 +184,7 @@ async fn full_id(
     }
 }
 
-/// The id that `-id` or `-name` mean.
+/// Returns the ID of the object that `-id` or `-name` selects.
 async fn id_of(client: &Client, parsed: &Parsed, (list, one, what): (&str, &str, &str)) -> Result<String, Failure> {
     let wrong = |reason: String| Failure::new(format!("Error determining {one} ID: {reason}"));
     match (parsed.text("id"), parsed.text("name")) {
@@ -225,7 +225,7 @@ fn node_identities(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
     parsed.values("node-identity").map(identity).collect()
 }
 
-/// The rows of a field and more of them, each once.
+/// Appends rows to those of a field, without duplicates.
 fn joined(old: &Json, key: &str, more: Vec<Json>) -> Json {
     let mut all: Vec<Json> = old[key].as_array().cloned().unwrap_or_default();
     let same = |one: &Json, other: &Json| {
@@ -239,7 +239,7 @@ fn joined(old: &Json, key: &str, more: Vec<Json>) -> Json {
     Json::Array(all)
 }
 
-/// An object as `-format` wants it.
+/// Formats an object according to `-format`.
 fn render(parsed: &Parsed, value: &Json, pretty: impl FnOnce(&Json, bool) -> String) -> Report {
     match parsed.text("format") {
         Some("json") => Report::line(pretty_json(value, b"    ")),
@@ -251,18 +251,18 @@ fn rows(list: &Json) -> impl Iterator<Item = &Json> {
     list.as_array().into_iter().flatten()
 }
 
-/// A failure of a call, after what was tried.
+/// Adds the attempted operation to the error of a request.
 fn failed(what: &str) -> impl Fn(Error) -> Failure + use<> {
     let what = what.to_owned();
     move |error| Failure::new(format!("{what}: {error}"))
 }
 
-/// A flag that must be given.
+/// Returns the value of a required flag.
 fn required<'a>(parsed: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
     parsed.text(name).ok_or_else(|| Failure::usage_error(format!("Missing required '-{name}' flag")))
 }
 
-/// An object, or the words for that there is none.
+/// Returns an object, or an error if it does not exist.
 fn found(read: Result<Json, Error>, missing: String, wrong: &str) -> Result<Json, Failure> {
     match read {
         Err(Error::Status { status: 404, .. }) => Err(Failure::new(missing)),

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use model::{Json, hex};
 
-/// A text field; empty when there is none.
+/// Returns a text field; empty when there is none.
 pub fn text<'a>(value: &'a Json, key: &str) -> &'a str {
     value[key].as_str().unwrap_or_default()
 }
@@ -12,13 +12,13 @@ fn list<'a>(value: &'a Json, key: &str) -> Vec<&'a Json> {
     value[key].as_array().into_iter().flatten().collect()
 }
 
-/// The texts of a list, separated by commas.
+/// Returns the texts of a list, separated by commas.
 pub fn texts(value: &Json) -> String {
     let parts = value.as_array().into_iter().flatten().filter_map(Json::as_str);
     parts.collect::<Vec<_>>().join(", ")
 }
 
-/// Fingerprint and indexes, if wanted, with labels of a width.
+/// Formats the hash and the indexes, if requested, with labels of the given width.
 fn meta(value: &Json, width: usize, wanted: bool) -> String {
     if !wanted {
         return String::new();
@@ -33,7 +33,7 @@ fn meta(value: &Json, width: usize, wanted: bool) -> String {
     row("Hash:", hex(hash)) + &indexes
 }
 
-/// Policies, roles and identities, each with its heading.
+/// Formats policies, roles and identities, each with its heading.
 fn format_links(value: &Json, indent: &str) -> String {
     let mut out = String::new();
     let mut add = |heading: &str, rows: Vec<String>| {
@@ -62,7 +62,7 @@ fn format_links(value: &Json, indent: &str) -> String {
     out
 }
 
-/// One policy.
+/// Formats a policy.
 pub fn policy(value: &Json, with_meta: bool) -> String {
     format!(
         "ID:           {}\nName:         {}\nDescription:  {}\nDatacenters:  {}\n{}Rules:\n{}\n",
@@ -75,7 +75,7 @@ pub fn policy(value: &Json, with_meta: bool) -> String {
     )
 }
 
-/// A template of policies, with its schema and rules if wanted.
+/// Formats a policy template, with its schema and rules if requested.
 pub fn template(value: &Json, with_meta: bool) -> String {
     let name = text(value, "TemplateName");
     let variables = match name {
@@ -127,7 +127,7 @@ fn effect_on_some(group: &Json) -> String {
     }
 }
 
-/// One policy in a list.
+/// Formats a policy in a list.
 pub fn listed_policy(value: &Json, with_meta: bool) -> String {
     let indented = meta(value, 14, with_meta).lines().map(|line| format!("   {line}\n")).collect::<String>();
     format!(
@@ -139,7 +139,7 @@ pub fn listed_policy(value: &Json, with_meta: bool) -> String {
     )
 }
 
-/// One role.
+/// Formats a role.
 pub fn role(value: &Json, with_meta: bool) -> String {
     format!(
         "ID:           {}\nName:         {}\nDescription:  {}\n{}{}",
@@ -151,7 +151,7 @@ pub fn role(value: &Json, with_meta: bool) -> String {
     )
 }
 
-/// One role in a list.
+/// Formats a role in a list.
 pub fn listed_role(value: &Json, with_meta: bool) -> String {
     let indented = meta(value, 14, with_meta).lines().map(|line| format!("   {line}\n")).collect::<String>();
     format!(
@@ -168,12 +168,12 @@ fn time(text: &str) -> String {
     text.replacen('T', " ", 1).replacen('Z', " +0000 UTC", 1)
 }
 
-/// One token.
+/// Formats a token.
 pub fn token(value: &Json, with_meta: bool) -> String {
     token_head(value, with_meta) + &format_links(value, "") + "\n"
 }
 
-/// The rows of a token before what it has.
+/// Formats the fields of a token that precede its policies.
 pub fn token_head(value: &Json, with_meta: bool) -> String {
     let mut out = String::new();
     let mut row = |label: &str, rendered: &str| out.push_str(&format!("{label:18}{rendered}\n"));
@@ -186,7 +186,7 @@ pub fn token_head(value: &Json, with_meta: bool) -> String {
     out + &meta(value, 18, with_meta)
 }
 
-/// One token in a list.
+/// Formats a token in a list.
 pub fn listed_token(value: &Json, with_meta: bool) -> String {
     let mut out = String::new();
     let mut row = |label: &str, rendered: &str| out.push_str(&format!("{label:18}{rendered}\n"));
@@ -217,7 +217,7 @@ fn common(value: &Json, row: &mut impl FnMut(&str, &str)) {
     }
 }
 
-/// One auth method.
+/// Formats an auth method.
 pub fn auth_method(value: &Json, with_meta: bool) -> String {
     let mut out = format!("{:15}{}\n{:15}{}\n", "Name:", text(value, "Name"), "Type:", text(value, "Type"));
     let mut row = |label: &str, key: &str, always: bool| {
@@ -233,7 +233,7 @@ pub fn auth_method(value: &Json, with_meta: bool) -> String {
     format!("{out}{}Config:\n{config}\n", meta(value, 15, with_meta))
 }
 
-/// With the fields of objects by name.
+/// Sorts the fields of all objects by name.
 fn sorted(value: &Json) -> Json {
     match value {
         Json::Object(fields) => {
@@ -246,7 +246,7 @@ fn sorted(value: &Json) -> Json {
     }
 }
 
-/// One auth method in a list.
+/// Formats an auth method in a list.
 pub fn listed_auth_method(value: &Json, with_meta: bool) -> String {
     let mut out = format!("{}:\n   Type:         {}\n", text(value, "Name"), text(value, "Type"));
     if !text(value, "DisplayName").is_empty() {
@@ -266,12 +266,12 @@ fn binding_rule_rows(value: &Json, with_meta: bool) -> String {
     rows.collect::<String>() + &meta(value, 14, with_meta)
 }
 
-/// One binding rule.
+/// Formats a binding rule.
 pub fn binding_rule(value: &Json, with_meta: bool) -> String {
     format!("ID:           {}\n{}\n", text(value, "ID"), binding_rule_rows(value, with_meta))
 }
 
-/// One binding rule in a list.
+/// Formats a binding rule in a list.
 pub fn listed_binding_rule(value: &Json, with_meta: bool) -> String {
     format!("{}:\n{}", text(value, "ID"), indented(&binding_rule_rows(value, with_meta)))
 }

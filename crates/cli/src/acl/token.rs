@@ -68,7 +68,7 @@ async fn accessor(client: &Client, parsed: &Parsed) -> Result<String, Failure> {
     found.map_err(|reason| Failure::new(format!("Error determining token ID: {reason}")))
 }
 
-/// Field, the flag that keeps what it has, and the rows given.
+/// Field name, the flag that preserves its existing rows, and the new rows.
 type LinkUpdate = (&'static str, &'static str, Vec<Json>);
 
 fn link_updates(parsed: &Parsed) -> Result<[LinkUpdate; 5], Failure> {

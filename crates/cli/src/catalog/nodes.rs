@@ -53,7 +53,7 @@ fn run(parsed: &Parsed) -> Outcome {
     })
 }
 
-/// The nodes of instances; one that runs several instances is there once for each, as in Consul.
+/// Returns the node of each instance. As in Consul, a node with several instances is repeated.
 fn nodes_of(instances: Vec<CatalogInstance>) -> Vec<Node> {
     let node = |instance: CatalogInstance| Node {
         id: instance.id.into(),

@@ -1,4 +1,5 @@
-//! The files of a debug archive: written into a folder as they come, so that nothing is lost, and packed in the end.
+//! Files of a debug archive. They are written to a directory immediately, so that nothing is lost, and packed at the
+//! end.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
@@ -20,7 +21,7 @@ const FILE_MODE: u32 = 0o600;
 /// Longest name of the folder inside an archive; longer ones are cut.
 const NAME_MAX: usize = 50;
 
-/// A debug archive that is being made.
+/// Incomplete debug archive.
 pub(super) struct Bundle {
     dir: PathBuf,
     archive: Option<PathBuf>,
@@ -64,7 +65,7 @@ impl Bundle {
         Ok(())
     }
 
-    /// Writes JSON with its lines indented; what is no JSON as it came.
+    /// Writes indented JSON. Other content is written unchanged.
     pub(super) fn add_json(&mut self, name: &str, bytes: &[u8]) -> io::Result<()> {
         match serde_json::from_slice::<Value>(bytes) {
             Ok(value) => self.add(name, pretty_json(&value, b"\t").as_bytes()),
@@ -72,7 +73,7 @@ impl Bundle {
         }
     }
 
-    /// Notes what could not be had.
+    /// Records a failed capture.
     pub(super) fn miss(&mut self, what: &str, reason: &dyn std::fmt::Display) {
         let text = format!("{what}: {reason}");
         if !self.missing.contains(&text) {

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::Job;
 use super::bundle::Bundle;
 
-/// Most of the log that is kept of one interval, bytes; what comes after is left out.
+/// Maximum size of the log of one interval, in bytes. The rest is dropped.
 const LOG_BYTES_MAX: usize = 64 << 20;
 /// Longest time that an agent may need to send a profile after it was recorded.
 const RECORDING_REST_MAX: Duration = Duration::from_secs(30);
@@ -20,7 +20,7 @@ const SNAPSHOTS: [(&str, &str); 2] =
 /// Profiles of the whole time, with their files.
 const RECORDINGS: [(&str, &str); 2] = [("/debug/pprof/profile", "profile.prof"), ("/debug/pprof/trace", "trace.out")];
 
-/// Captures everything that the job wants, until its time is over.
+/// Captures all targets of the job for its duration.
 pub(super) async fn everything(job: &Job, client: &Client, bundle: &mut Bundle) -> io::Result<()> {
     for (target, path, file) in [
         ("host", "/v1/agent/host", "host.json"),
@@ -47,7 +47,7 @@ pub(super) async fn everything(job: &Job, client: &Client, bundle: &mut Bundle) 
     captured
 }
 
-/// Captures what changes, at every interval.
+/// Captures the dynamic targets at every interval.
 async fn intervals(job: &Job, client: &Client, bundle: &mut Bundle, end: Instant) -> io::Result<()> {
     let mut number = 0;
     while Instant::now() < end {
@@ -61,7 +61,7 @@ async fn intervals(job: &Job, client: &Client, bundle: &mut Bundle, end: Instant
     Ok(())
 }
 
-/// One interval: what is now, and the log until its end.
+/// Captures one interval: the current state, and the log until its end.
 async fn interval(
     job: &Job,
     client: &Client,
@@ -85,7 +85,7 @@ async fn interval(
     Ok(())
 }
 
-/// A profile from now until the end of the capture.
+/// Records a profile until the end of the capture.
 async fn recording(client: &Client, path: &str, until: Instant) -> Result<Vec<u8>, client::Error> {
     let duration = until.saturating_duration_since(Instant::now());
     let seconds = duration.as_secs().max(1);
@@ -120,9 +120,9 @@ async fn fetch(client: &Client, bundle: &mut Bundle, path: &str, file: &str) -> 
     }
 }
 
-/// The log in all detail until the end of the interval.
+/// Records the most detailed log until the end of the interval.
 async fn log(client: &Client, until: Instant) -> Result<Vec<u8>, client::Error> {
-    // Even a late interval gets what the agent says at once.
+    // A late interval still captures the lines that the agent sends immediately.
     let until = until.max(Instant::now() + Duration::from_millis(100));
     let mut log = Vec::new();
     let followed = client.monitor("DEBUG", false, |bytes| {

@@ -1,4 +1,4 @@
-//! `consul debug`: facts of an agent over some time, in one archive for whoever is to find out what is wrong.
+//! `consul debug`: captures diagnostic data of an agent over a period, and writes it to an archive.
 
 mod bundle;
 mod capture;
@@ -18,11 +18,11 @@ use super::flags::{Flag, Parsed, ValueKind};
 const TARGETS: [&str; 6] = ["metrics", "logs", "pprof", "host", "agent", "members"];
 /// Shortest time over all.
 const DURATION_MIN: Duration = Duration::from_secs(10);
-/// Shortest time between two looks.
+/// Minimum capture interval.
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
-/// Time over all unless told otherwise.
+/// Default duration of the capture.
 const DURATION_DEFAULT: Duration = Duration::from_secs(120);
-/// Time between two looks unless told otherwise.
+/// Default capture interval.
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(30);
 
 /// The row.

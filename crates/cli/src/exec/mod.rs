@@ -1,5 +1,5 @@
-//! `consul exec`: runs a command on other agents, in Consul's protocol: the command as a key that a session holds, an
-//! event that tells the agents of it, and keys with what they say.
+//! `consul exec`: runs a command on other agents with Consul's protocol. A session holds a key with the command, an
+//! event notifies the agents, and they write their output to other keys.
 
 mod results;
 
@@ -118,7 +118,8 @@ impl Job {
     }
 }
 
-/// Command, arguments without a shell, or script. The wait tells agents how often to say that they still work.
+/// Builds the job: a shell command, plain arguments or a script. The wait time sets the heartbeat interval of the
+/// agents.
 fn spec(parsed: &Parsed, wait: Duration) -> Result<Value, Failure> {
     let mut spec = Map::new();
     match parsed.args.as_slice() {
@@ -161,7 +162,7 @@ async fn execute(job: &Job, client: &Client) -> Outcome {
         _ = interrupted.recv() => Err(Failure::new("Interrupted")),
         _ = terminated.recv() => Err(Failure::new("Interrupted")),
     };
-    // What cannot be removed now is removed with the session when nobody renews it.
+    // If this fails, the keys are deleted when the session expires.
     let _ = client.session_destroy(&session, &job.datacenter).await;
     let _ = client.kv_delete_tree(&Key::from(job.dir(&session).trim_end_matches('/')), &job.datacenter).await;
     outcome
@@ -177,7 +178,7 @@ async fn keep_alive(client: &Client, session: &SessionId, datacenter: &str) {
     }
 }
 
-/// A session on the agent's own node, or in another datacenter on that of a server.
+/// Creates a session on the agent's node, or on the node of a server for a remote datacenter.
 async fn begin(job: &Job, client: &Client, own: &str) -> Result<SessionId, String> {
     let mut request = SessionRequest {
         name: "Remote Exec".to_owned(),

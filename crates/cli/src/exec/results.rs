@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Job;
 use crate::command::Failure;
 
-/// Exit code when the command failed on a node, or a node did not say how it ended.
+/// Exit code if the command failed on a node, or a node reported no exit code.
 const EXIT_FAILED: u8 = 2;
 /// Most keys of one execution that are remembered.
 const KEYS_MAX: usize = 1_000_000;
@@ -39,7 +39,7 @@ impl ResultKey {
     }
 }
 
-/// Tells what comes until nothing comes for some time; the exit code.
+/// Prints results until none arrive within the wait time. Returns the exit code.
 pub(super) async fn follow(job: &Job, client: &Client, dir: &str) -> Result<u8, Failure> {
     let started = Instant::now();
     let (mut seen, mut index) = (BTreeSet::new(), 0);
@@ -59,7 +59,7 @@ pub(super) async fn follow(job: &Job, client: &Client, dir: &str) -> Result<u8, 
         };
         let found = client.kv_keys(&Key::from(dir), "", &options).await;
         let found = found.map_err(|error| Failure::new(format!("Error retrieving results: {error}")))?;
-        // An index that goes back means that the servers began anew.
+        // A lower index means that the state of the servers was reset.
         index = if found.index < index { 0 } else { found.index };
         let new: BTreeSet<ResultKey> = found
             .rows
@@ -96,7 +96,7 @@ pub(super) async fn follow(job: &Job, client: &Client, dir: &str) -> Result<u8, 
     Ok(if failures > 0 || exits < acks { EXIT_FAILED } else { 0 })
 }
 
-/// Each line with the node's name; no output at all is a sign of life.
+/// Prints each line with the node name. Empty output is a heartbeat.
 fn print_output(job: &Job, node: &str, value: &[u8]) {
     if value.is_empty() {
         job.print_verbose(&format!("==> {node}: heartbeat received"));

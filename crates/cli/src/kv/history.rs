@@ -1,4 +1,4 @@
-//! `consul kv history`: what a key is and was.
+//! `consul kv history`: prints the current and previous versions of a key.
 
 use base64::Engine as _;
 use client::KvPast;

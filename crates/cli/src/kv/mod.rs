@@ -25,7 +25,7 @@ pub const COMMAND: Command = Command {
     run: Run::Group,
 };
 
-/// No key starts with a slash: written, it would be another key than the one meant.
+/// Returns the key for a write. A leading slash is an error, because no key starts with one.
 fn key_to_write(argument: &str) -> Result<Key, String> {
     match argument.starts_with('/') {
         true => Err(format!("Invalid key. Key must not begin with a '/': {argument}")),
@@ -33,7 +33,7 @@ fn key_to_write(argument: &str) -> Result<Key, String> {
     }
 }
 
-/// No key starts with a slash, but people ask with one.
+/// Returns the key for a read, without a leading slash.
 fn key(argument: &str) -> Key {
     Key::from(argument.strip_prefix('/').unwrap_or(argument))
 }

@@ -90,7 +90,7 @@ fn write(parsed: &Parsed) -> Outcome {
     })
 }
 
-/// The flag `-kind`, or `-name`, which must be given.
+/// Returns the value of the required flag `-kind` or `-name`.
 fn needed<'p>(parsed: &'p Parsed, name: &str) -> Result<&'p str, Failure> {
     parsed.text(name).ok_or_else(|| Failure::new(format!("Must specify the -{name} parameter")))
 }

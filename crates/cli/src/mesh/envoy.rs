@@ -190,7 +190,7 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String
     })
 }
 
-/// Returns the address in the flags where the proxy says whether it is ready.
+/// Returns the address of the readiness endpoint from the flags.
 fn given_ready_address(parsed: &Parsed) -> Result<Option<SocketAddr>, String> {
     let Some(port) = parsed.uint("envoy-ready-bind-port") else { return Ok(None) };
     let port = u16::try_from(port).map_err(|_| format!("-envoy-ready-bind-port {port} is above 65535"))?;
@@ -199,7 +199,7 @@ fn given_ready_address(parsed: &Parsed) -> Result<Option<SocketAddr>, String> {
     Ok(Some(SocketAddr::new(host, port)))
 }
 
-/// Returns the registered address. There, a gateway says whether it is ready.
+/// Returns the registered address, where a gateway serves its readiness endpoint.
 fn ready_address(registration: &Json) -> Option<SocketAddr> {
     let (address, port) = (registration["Address"].as_str()?, registration["Port"].as_u64()?);
     let ip = if address.is_empty() { Ipv4Addr::UNSPECIFIED.into() } else { address.parse::<IpAddr>().ok()? };

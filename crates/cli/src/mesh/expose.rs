@@ -62,7 +62,7 @@ fn run(parsed: &Parsed) -> Outcome {
     })
 }
 
-/// The gateway's entry, or a new one.
+/// Returns the gateway's entry, or a new one.
 async fn entry_of(client: &Client, parsed: &Parsed, gateway: &str) -> Result<Json, Failure> {
     match client.document(&["config", "ingress-gateway", gateway], &[], &query_options(parsed)).await {
         Ok(entry) => Ok(entry),
@@ -102,7 +102,7 @@ fn listen(entry: &mut Json, port: i64, protocol: &str, service: &str, hosts: &[&
     Ok(true)
 }
 
-/// Lets the gateway call the service; what was done.
+/// Allows the gateway to call the service. Returns a description of the change.
 async fn allow(client: &Client, parsed: &Parsed, gateway: &str, service: &str) -> Result<String, Failure> {
     let names = format!("{gateway:?} -> {service:?}");
     let lookup = find(client, parsed, gateway, service).await;

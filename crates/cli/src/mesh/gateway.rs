@@ -11,7 +11,7 @@ use crate::sources;
 
 /// Port that a gateway is registered with, unless `-address` names one.
 const PORT: u16 = 8443;
-/// Time after which the agent removes a gateway that does not answer.
+/// Time after which the agent deregisters an unresponsive gateway.
 const DEREGISTER_AFTER: &str = "6h";
 
 pub(super) const GATEWAY: Flag = Flag::new(
@@ -54,7 +54,7 @@ fn kind_of(name: &str) -> Result<&'static str, String> {
     }
 }
 
-/// Returns the ID of the gateway that the flags describe, after registering it if they say so.
+/// Returns the ID of the gateway from the flags, after registering it if requested.
 pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result<String, String> {
     let kind = kind_of(name)?;
     if !parsed.is_set("register") {

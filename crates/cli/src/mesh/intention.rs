@@ -111,7 +111,7 @@ fn plain(error: &dyn std::fmt::Display) -> Failure {
     Failure::new(format!("Error: {error}"))
 }
 
-/// The intentions that a command line asks to make.
+/// Returns the intentions to create, from the arguments.
 fn wanted(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
     if parsed.is_set("file") {
         let read = |path: &String| {
@@ -177,7 +177,7 @@ fn create(parsed: &Parsed) -> Outcome {
     })
 }
 
-/// The intention between exactly these two.
+/// Returns the intention with exactly this source and destination.
 pub(super) async fn find(
     client: &Client,
     parsed: &Parsed,
@@ -196,7 +196,7 @@ pub(super) async fn find(
     Ok(all.as_array().into_iter().flatten().find(is_it).cloned())
 }
 
-/// The intention between the two services that the arguments name.
+/// Returns the intention between the two services that the arguments name.
 async fn between(client: &Client, parsed: &Parsed, source: &str, destination: &str) -> Result<Json, Failure> {
     let found = find(client, parsed, source, destination).await.map_err(|error| plain(&error))?;
     let names = format!("source {source:?} and destination {destination:?}");

@@ -26,7 +26,7 @@ const fn group(name: &'static str, synopsis: &'static str, about: &'static str) 
     }
 }
 
-/// The datacenter that a write is for, as a parameter.
+/// Returns the datacenter that a write is for, as a parameter.
 fn datacenter(parsed: &Parsed) -> Vec<(&'static str, &str)> {
     parsed.text("datacenter").map(|datacenter| ("dc", datacenter)).into_iter().collect()
 }

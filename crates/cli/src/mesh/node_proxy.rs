@@ -108,7 +108,7 @@ fn run(parsed: &Parsed) -> Outcome {
             let socket = TcpListener::bind(&address).await;
             let socket = socket.map_err(|error| format!("cannot listen on {address}: {error}"))?;
             let (metrics, ready, stop) = (Arc::clone(&metrics), Arc::clone(&ready), stop.clone());
-            // Kubernetes stops the proxy that this one replaces as soon as it gets an answer.
+            // Kubernetes stops the previous proxy as soon as this one responds.
             tokio::spawn(async move {
                 ready.notified().await;
                 proxy::metrics::serve(metrics, socket, stop).await;
@@ -123,7 +123,7 @@ fn run(parsed: &Parsed) -> Outcome {
     })
 }
 
-/// Returns the network plugin to install, if the flags ask for one.
+/// Returns the network plugin to install, if the flags enable it.
 fn plugin(parsed: &Parsed) -> Result<Option<Plugin>, Failure> {
     let Some(programs) = parsed.text("cni-bin-dir") else { return Ok(None) };
     let configuration =

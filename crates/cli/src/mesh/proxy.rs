@@ -20,7 +20,7 @@ use crate::flags::{Flag, Parsed, ValueKind};
 
 /// Most threads that copy bytes.
 const WORKERS_MAX: usize = 4;
-/// Time for open connections to end after the proxy was told to stop.
+/// Time for open connections to finish after a stop signal.
 pub(super) const GRACE: Duration = Duration::from_secs(25);
 
 /// The row.
@@ -172,7 +172,7 @@ fn registration(parsed: &Parsed, client: &Client, source: &Source) -> Result<Opt
 /// Address of all interfaces.
 const ANY: &str = "0.0.0.0";
 
-/// Reads where the settings come from.
+/// Returns the source of the settings.
 fn source(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Source, String> {
     let given = |flag: &str, name: &str| {
         let set = || variable(name).filter(|value| !value.is_empty());

@@ -66,7 +66,7 @@ fn instances(parsed: &Parsed) -> Outcome {
     })
 }
 
-/// A table whose first column, the datacenter, is shown only where there may be several.
+/// Formats a table. The datacenter column is only included for reports on all datacenters.
 fn by_datacenter(header: &[&str], rows: Vec<Vec<String>>, all: bool) -> String {
     let start = usize::from(!all);
     let rows: Vec<Vec<String>> = rows.into_iter().map(|row| row[start..].to_vec()).collect();

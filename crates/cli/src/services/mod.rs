@@ -36,7 +36,7 @@ fn from_files(paths: &[String]) -> Result<Vec<Json>, Failure> {
     }
 }
 
-/// A text field of a definition.
+/// Returns a text field of a definition.
 fn text<'a>(service: &'a Json, field: &str) -> &'a str {
     service.get(field).and_then(Json::as_str).unwrap_or_default()
 }

@@ -32,7 +32,7 @@ pub const COMMAND: Command = Command {
     run: Run::Once(run),
 };
 
-/// Turns true when the agent is to stop.
+/// Becomes true when the agent must stop.
 type Stop = watch::Receiver<bool>;
 
 fn run(parsed: &Parsed) -> Outcome {
@@ -80,7 +80,7 @@ impl Worker<'_> {
             match self.client.contend(options).await {
                 Ok(contender) => {
                     self.work_in_turn(&contender, &mut stop).await;
-                    // Whoever waits need not wait for the session to expire.
+                    // Standby agents then do not have to wait for the session to expire.
                     match timeout(RELEASE_TIMEOUT, contender.release()).await {
                         Ok(Ok(())) => log_line("Released the lock"),
                         Ok(Err(error)) => log_line(&format!("Cannot release the lock: {error}")),
@@ -126,7 +126,7 @@ impl Worker<'_> {
         }
     }
 
-    /// Saves one snapshot, with its receipt where one is asked for; what to say about it.
+    /// Saves a snapshot and, if configured, its receipt. Returns the log message.
     async fn save(&self) -> Result<String, String> {
         let receipt = self.plan.store.save(self.client, self.options, self.plan.retain).await?;
         if let Some(path) = &self.plan.receipt {
@@ -137,10 +137,10 @@ impl Worker<'_> {
     }
 }
 
-/// One line of what happens, with its time.
+/// Prints a log line with a timestamp.
 fn log_line(text: &str) {
     use std::io::Write as _;
     let time = humantime::format_rfc3339_seconds(SystemTime::now());
-    // Where nobody listens it need not be said.
+    // A closed output does not stop the backups.
     let _ = writeln!(std::io::stdout(), "{time} {text}");
 }

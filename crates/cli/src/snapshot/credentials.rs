@@ -62,7 +62,7 @@ pub struct Provider {
 }
 
 impl Provider {
-    /// A provider; nothing is fetched yet.
+    /// Creates a provider; nothing is fetched yet.
     pub fn new(source: Source) -> Self {
         Self { source, fetched: Mutex::default() }
     }
@@ -70,7 +70,7 @@ impl Provider {
     /// Returns credentials that are valid now.
     ///
     /// # Errors
-    /// When a token cannot be read, or the role is refused.
+    /// Fails when a token cannot be read, or the role is refused.
     pub async fn get(&self) -> Result<Credentials, String> {
         if let Source::Keys(keys) = &self.source {
             return Ok(keys.clone());
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
     use client::fetch::encoded;
 
-    /// Answers one request, and returns what was asked.
+    /// Serves one request and returns it.
     fn serve(body: &'static str) -> (String, std::thread::JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = format!("http://{}", listener.local_addr().expect("an address"));
@@ -173,7 +173,7 @@ mod tests {
         assert_eq!((&*found.access_key, &*found.secret_key, &*found.session_token), ("a", "s", "t"));
         let asked = asked.join().expect("the request");
         assert!(asked.contains(&format!("RoleArn={}", encoded("arn:aws:iam::1:role/backup"))), "{asked}");
-        // The second time nobody is asked: the server answers one request only.
+        // The second call uses the cache, because the server only handles one request.
         assert_eq!(provider.get().await.expect("credentials").access_key, "a");
     }
 

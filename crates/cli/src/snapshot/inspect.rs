@@ -14,7 +14,7 @@ use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::pretty_json;
 
-/// Parts of a key that `-kvdetails` groups by unless `-kvdepth` says otherwise.
+/// Default number of key segments by which `-kvdetails` groups.
 const DEPTH_DEFAULT: u64 = 2;
 
 /// Name of the snapshots in the data directory of a Consul server.
@@ -93,7 +93,7 @@ fn key_rows(state: &state::Snapshot, depth: u64, filter: &str) -> Vec<Row> {
     rows
 }
 
-/// The largest first.
+/// Sorts by size in descending order.
 fn sort(rows: &mut [Row]) {
     rows.sort_by(|one, other| other.2.cmp(&one.2).then_with(|| one.0.cmp(&other.0)));
 }

@@ -25,7 +25,7 @@ pub const COMMAND: Command = Command {
     run: Run::Group,
 };
 
-/// The one argument of all these commands.
+/// Returns the file argument.
 fn file(parsed: &Parsed) -> Result<&str, Failure> {
     match parsed.args.as_slice() {
         [] => Err(Failure::new("Missing FILE argument")),

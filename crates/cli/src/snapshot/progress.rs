@@ -1,9 +1,9 @@
-//! Tells a person how far a long transfer is; scripts see nothing of it.
+//! Progress output for long transfers. It is only printed to a terminal.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
-/// Time between two lines; what is done before that says nothing at all.
+/// Interval between progress lines. Shorter transfers print nothing.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Counts bytes.
@@ -16,7 +16,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Begins; `total` when it is known.
+    /// Starts the progress output. `total` is the size in bytes, if known.
     pub fn new(verb: &'static str, total: Option<u64>) -> Self {
         let is_visible = std::io::stderr().is_terminal();
         Self { verb, is_visible, bytes: 0, total, next: Instant::now() + INTERVAL }
@@ -30,12 +30,12 @@ impl Progress {
         }
         self.next = Instant::now() + INTERVAL;
         let of = self.total.map(|total| format!(" of {}", size(total))).unwrap_or_default();
-        // Where nobody can see it, it need not be said.
+        // A closed output does not stop the transfer.
         let _ = writeln!(std::io::stderr(), "    {} {}{of}", self.verb, size(self.bytes));
     }
 }
 
-/// Bytes for people: `512B`, `3.4KB`, `12MB`.
+/// Formats a size: `512B`, `3.4KB`, `12MB`.
 pub fn size(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["B", "KB", "MB", "GB"];
     let mut value = bytes as f64;

@@ -47,7 +47,7 @@ fn run(parsed: &Parsed) -> Outcome {
     })
 }
 
-/// The bytes of a file, piece by piece.
+/// Streams a file in chunks.
 fn pieces(path: &Path) -> Result<impl Iterator<Item = io::Result<Bytes>> + Send + use<>, Failure> {
     let opening = |error| {
         Failure::new(format!("Error opening snapshot file: open {}: {}", path.display(), os_error_text(&error)))

@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Pauses before the tries after the first.
 const PAUSES: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(9)];
-/// Largest answer that is read, bytes; a list has a thousand names at most.
+/// Maximum size of a response, in bytes. A list has at most 1000 names.
 const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Lists that are followed at most, of a thousand names each.
 const LISTS_MAX: usize = 1000;
@@ -52,7 +52,7 @@ pub struct BucketSettings {
     pub prefix: String,
     /// The bucket is part of the host's name instead of the path.
     pub host_style: bool,
-    /// Ask the store to encrypt what it keeps.
+    /// Enables server-side encryption.
     pub encrypt: bool,
     /// Certificate authority that signs.
     pub credentials: Source,
@@ -77,10 +77,10 @@ struct S3Error {
 }
 
 impl Bucket {
-    /// A bucket; nothing is sent yet.
+    /// Creates a bucket; nothing is sent yet.
     ///
     /// # Errors
-    /// When the endpoint is no address.
+    /// Fails when the endpoint is not a valid address.
     pub fn new(mut settings: BucketSettings) -> Result<Self, String> {
         if settings.endpoint.is_empty() {
             settings.endpoint = format!("https://s3.{}.amazonaws.com", settings.region);
@@ -132,7 +132,7 @@ impl Bucket {
         self.send(&call, body, UPLOAD_TIMEOUT).await.map(drop)
     }
 
-    /// Writes what is stored under a name to a file.
+    /// Downloads an object to a file.
     ///
     /// # Errors
     /// Returns the error of the store or the file system.
@@ -186,7 +186,7 @@ impl Bucket {
         Err(format!("{} holds too many objects to list; use a prefix of its own", self.location()))
     }
 
-    /// Removes what is stored under a name.
+    /// Deletes an object.
     ///
     /// # Errors
     /// Returns the error of the store.
@@ -238,7 +238,8 @@ impl Bucket {
         }
     }
 
-    /// Sends a request once; the answer's body is still to come, over a connection that ends with the last value.
+    /// Sends a request without retries and returns before the body is read. Dropping the last value closes the
+    /// connection.
     async fn open(&self, call: &Call<'_>, body: Body) -> Result<(Parts, Incoming, AbortOnDropHandle<()>), S3Error> {
         let choice = TlsChoice { server_name: String::new(), skip_verify: false };
         let tls = self.is_tls.then_some(&choice);
@@ -246,7 +247,7 @@ impl Bucket {
         let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
         let (mut sender, connection) = handshake.map_err(|error| passing(error.to_string()))?;
         let driver = AbortOnDropHandle::new(tokio::spawn(async move {
-            // What is wrong with the connection is told by the request.
+            // The request reports connection errors.
             let _ = connection.await;
         }));
         let credentials = self.credentials.get().await.map_err(passing)?;
@@ -292,12 +293,12 @@ impl Bucket {
     }
 }
 
-/// A failure that may be gone with the next try.
+/// Creates an error that can be retried.
 fn passing(text: String) -> S3Error {
     S3Error { text, is_passing: true }
 }
 
-/// The whole answer, or what the store complains about.
+/// Returns the response body, or the error of the store.
 async fn read_body(status: StatusCode, body: Incoming) -> Result<Bytes, S3Error> {
     let response = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
     let response = response.map_err(|error| passing(error.to_string()))?.to_bytes();
@@ -319,7 +320,7 @@ struct Call<'a> {
     query: &'a [(&'a str, &'a str)],
     /// SHA-256 of the body.
     sum: &'a str,
-    /// Bytes of the body, when there is one.
+    /// Length of the body in bytes, if any.
     length: Option<u64>,
 }
 
@@ -331,7 +332,7 @@ fn sum_of(bytes: &[u8]) -> String {
     hex(sha256(bytes))
 }
 
-/// SHA-256 and length of a file.
+/// Returns the SHA-256 digest and the length of a file.
 pub(super) async fn sum_file(path: &Path) -> std::io::Result<(String, u64)> {
     let mut file = tokio::fs::File::open(path).await?;
     let mut sum = Context::new(&SHA256);
@@ -347,7 +348,7 @@ pub(super) async fn sum_file(path: &Path) -> std::io::Result<(String, u64)> {
     }
 }
 
-/// The texts of all elements of a name, in order. Answers of S3 nest no element in one of its own name.
+/// Returns the texts of all XML elements with this name, in order. S3 never nests elements with the same name.
 pub(super) fn elements<'a>(xml: &'a str, name: &'a str) -> impl Iterator<Item = String> + 'a {
     let (open, close) = (format!("<{name}>"), format!("</{name}>"));
     let mut rest = xml;

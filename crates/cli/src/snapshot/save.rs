@@ -37,7 +37,7 @@ fn run(parsed: &Parsed) -> Outcome {
     })
 }
 
-/// The path with what `-append-filename` asks for, before its extension.
+/// Inserts the values of `-append-filename` before the extension of the path.
 async fn named(client: &Client, path: &Path, wanted: &str) -> Result<PathBuf, Failure> {
     if wanted.is_empty() {
         return Ok(path.to_owned());
@@ -67,8 +67,7 @@ async fn named(client: &Client, path: &Path, wanted: &str) -> Result<PathBuf, Fa
     Ok(path.with_file_name(name))
 }
 
-/// Saves the state to a file, which is there only when it is complete and verified; returns its index. The text of an
-/// error is for people.
+/// Saves a snapshot and returns its index. The file only appears after it is complete and verified.
 pub async fn save(client: &Client, options: &QueryOptions, path: &Path) -> Result<u64, String> {
     let unverified = path.with_file_name(format!(
         "{}.unverified.tmp{:08x}",
@@ -84,7 +83,7 @@ struct Unverified(PathBuf);
 
 impl Drop for Unverified {
     fn drop(&mut self) {
-        // It may never have been made, or have got its name.
+        // The temporary file may not exist, or may have been renamed.
         let _ = fs::remove_file(&self.0);
     }
 }

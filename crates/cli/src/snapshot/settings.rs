@@ -87,7 +87,7 @@ pub struct Plan {
     pub retain: usize,
     /// Prefix of the lock.
     pub lock: String,
-    /// File that gets what was saved last.
+    /// File for the receipt of the last snapshot.
     pub receipt: Option<PathBuf>,
 }
 
@@ -150,7 +150,7 @@ fn unblocked(value: Json) -> Json {
     }
 }
 
-/// Reads it all; `variable` gives what the environment says.
+/// Reads all settings. `variable` looks up environment variables.
 pub fn plan(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Plan, String> {
     let file = parsed.text("config-file").map(read_file).transpose()?.unwrap_or_default();
     let FileAgent { snapshot, local_storage, aws_storage } = file;
@@ -177,7 +177,7 @@ pub fn plan(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Resul
     Ok(Plan { store, interval, retain: usize::try_from(retain).unwrap_or(usize::MAX), lock, receipt })
 }
 
-/// The bucket that flags name, and the directory for what comes from there; `None` where they name none.
+/// Returns the bucket from the flags and the download directory, or `None` without a bucket.
 pub fn source(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Option<(Bucket, PathBuf)>, String> {
     let scratch = parsed.text("local-scratch-path").map_or_else(std::env::temp_dir, PathBuf::from);
     let bucket = bucket(parsed, FileBucket::default(), variable)?.map(Bucket::new).transpose()?;

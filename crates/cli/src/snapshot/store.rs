@@ -18,7 +18,7 @@ const SUFFIX: &str = ".snap";
 pub enum Store {
     /// A directory.
     Folder(PathBuf),
-    /// A bucket of S3; snapshots are made and verified in a directory before they go there.
+    /// S3 bucket, and the directory in which snapshots are verified before the upload.
     Bucket(Box<Bucket>, PathBuf),
 }
 
@@ -62,7 +62,7 @@ impl Store {
         Ok(Receipt { name, index, size, sum, removed })
     }
 
-    /// A snapshot's name with the bucket where it is, for people.
+    /// Returns the name of a snapshot with its bucket, for messages.
     pub fn location(&self, name: &str) -> String {
         match self {
             Self::Folder(_) => name.to_owned(),
@@ -108,12 +108,12 @@ pub(super) struct Scratch(pub(super) PathBuf);
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // It may never have been made.
+        // The file may not exist.
         let _ = std::fs::remove_file(&self.0);
     }
 }
 
-/// Of the names, those of our snapshots that are beyond what is kept.
+/// Returns the names of the snapshots that exceed the retention.
 fn too_old(names: Vec<String>, retain: usize) -> Vec<String> {
     let mut ours: Vec<String> = names.into_iter().filter(|name| is_ours(name)).collect();
     ours.sort_unstable();

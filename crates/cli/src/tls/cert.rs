@@ -50,7 +50,7 @@ pub const CREATE: Command = Command {
     run: Run::Once(create),
 };
 
-/// Whom a certificate is for.
+/// Purpose of a certificate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     Server,
@@ -81,7 +81,7 @@ impl Role {
         }
     }
 
-    /// In the order in which Consul writes them.
+    /// Returns the key usages in Consul's order.
     fn usages(self) -> Vec<ExtendedKeyUsagePurpose> {
         match self {
             Self::Server => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
@@ -122,7 +122,7 @@ fn create(parsed: &Parsed) -> Outcome {
     Ok(Report::lines(lines))
 }
 
-/// DNS names in Consul's order, then addresses.
+/// Returns dNS names in Consul's order, then addresses.
 fn names(parsed: &Parsed, role: Role, dc: &str, domain: &str) -> Result<Vec<SanType>, Failure> {
     let mut names: Vec<String> = parsed.values("additional-dnsname").map(str::to_owned).collect();
     if let Some(node) = parsed.text("node") {
@@ -147,7 +147,7 @@ fn names(parsed: &Parsed, role: Role, dc: &str, domain: &str) -> Result<Vec<SanT
     Ok(all)
 }
 
-/// The authority that signs. Its key may be in any form, SEC 1 as Consul writes it or PKCS #8.
+/// Loads the signing CA. Its key can be in SEC 1 format, as Consul writes it, or in PKCS #8.
 fn issuer(ca_file: &str, key_file: &str) -> Result<Issuer<'static, KeyPair>, Failure> {
     let read = |what: &str, path: &str| {
         let text = std::fs::read_to_string(path);
@@ -161,7 +161,7 @@ fn issuer(ca_file: &str, key_file: &str) -> Result<Issuer<'static, KeyPair>, Fai
     Issuer::from_ca_cert_pem(&certificate, key).map_err(|error| unusable(ca_file, &error))
 }
 
-/// A P-256 key in SEC 1 gets the envelope of PKCS #8, which is all that the library reads; others stay as they are.
+/// Converts a P-256 key from SEC 1 to PKCS #8, the only format that the library reads. Other keys are unchanged.
 fn in_pkcs8(key: PrivateKeyDer<'static>) -> PrivateKeyDer<'static> {
     /// An algorithm identifier: EC public key on the curve P-256.
     const ALGORITHM: &[u8] = &[
@@ -188,7 +188,7 @@ fn in_pkcs8(key: PrivateKeyDer<'static>) -> PrivateKeyDer<'static> {
     PrivateKeyDer::Pkcs8(out.into())
 }
 
-/// The first number of which there is neither a certificate nor a key.
+/// Returns the file names with the first number that no certificate or key uses.
 fn free_names(prefix: &str) -> (String, String) {
     let names = |number: u64| (format!("{prefix}-{number}.pem"), format!("{prefix}-{number}-key.pem"));
     let is_free = |(cert, key): &(String, String)| !Path::new(cert).exists() && !Path::new(key).exists();

@@ -14,7 +14,7 @@ use rcgen::{CertificateParams, KeyIdMethod, KeyPair, PublicKeyData as _, SerialN
 use crate::command::Failure;
 use crate::flags::Parsed;
 
-/// Longest life of a certificate: what comes after the year 9999 cannot be written.
+/// Maximum validity in days, because dates after the year 9999 cannot be encoded.
 const DAYS_MAX: u64 = 36_500;
 /// Letters on a line of PEM.
 const LINE: usize = 64;
@@ -28,19 +28,19 @@ const EC_KEY_START: &[u8] = &[0x02, 0x01, 0x01, 0x04, 0x20];
 /// Bytes of a P-256 private key.
 const EC_KEY_SIZE: usize = 32;
 
-/// A new P-256 key.
+/// Creates a new P-256 key.
 pub(super) fn new_key() -> Result<KeyPair, Failure> {
     KeyPair::generate().map_err(|error| Failure::new(format!("cannot make a key: {error}")))
 }
 
-/// Life, serial number and key id, as Consul chooses them.
+/// Sets the validity, serial number and key ID like Consul.
 pub(super) fn dated(parsed: &Parsed, days_default: u64, key: &KeyPair) -> Result<(CertificateParams, u128), Failure> {
     let days = parsed.uint("days").unwrap_or(days_default);
     if days == 0 || days > DAYS_MAX {
         return Err(Failure::new(format!("-days must be from 1 to {DAYS_MAX}, not {days}")));
     }
     let now = SystemTime::now();
-    // The first bit is 0, so that nobody takes it for a negative number.
+    // The first bit is 0, so that the number is positive.
     let serial = rand::random::<u128>() >> 1;
     let mut params = CertificateParams::default();
     params.not_before = now.into();
@@ -51,7 +51,7 @@ pub(super) fn dated(parsed: &Parsed, days_default: u64, key: &KeyPair) -> Result
     Ok((params, serial))
 }
 
-/// The key in the form that Consul writes and every TLS program reads: SEC 1.
+/// Returns the key in the form that Consul writes and every TLS program reads: SEC 1.
 pub(super) fn key_pem(key: &KeyPair) -> Result<String, Failure> {
     let pkcs8 = key.serialized_der();
     let at = pkcs8.windows(EC_KEY_START.len()).position(|window| window == EC_KEY_START);
@@ -97,7 +97,7 @@ fn save(name: &str, pem: &str, mode: u32) -> Result<(), Failure> {
     })
 }
 
-/// Nothing is written over a file.
+/// Fails if a file exists, because files are never overwritten.
 pub(super) fn refuse_existing(name: &str) -> Result<(), Failure> {
     if Path::new(name).exists() { Err(exists(name)) } else { Ok(()) }
 }

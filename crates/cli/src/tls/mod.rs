@@ -1,4 +1,4 @@
-//! `consul tls`: a private authority for the agents' certificates, and certificates of it. It asks no agent.
+//! `consul tls`: creates a private CA and certificates for agents. It works offline.
 
 pub mod ca;
 pub mod cert;

@@ -1,6 +1,6 @@
-//! Numbers of the TLS 1.2 cipher suites by name (IANA), which is how the configuration in force shows them.
+//! IANA numbers of the TLS 1.2 cipher suites, as used in `DebugConfig`.
 
-/// The number of a suite that may be named in `tls_cipher_suites`.
+/// Returns the number of a suite that may be named in `tls_cipher_suites`.
 pub(super) fn number(name: &str) -> Option<u16> {
     Some(match name {
         "TLS_RSA_WITH_AES_128_CBC_SHA" => 0x002f,

@@ -1,4 +1,4 @@
-//! Service and check definitions as the configuration in force shows them: every field, zero where nothing is set.
+//! Service and check definitions in `DebugConfig`. Unset fields have zero values.
 
 use model::{format_duration, parse_nanos};
 use serde_json::{Map, Value, json};
@@ -9,12 +9,12 @@ use crate::config::Config;
 /// Default limit for the output of a check, in bytes. The agent's own limit also applies.
 const OUTPUT_MAX_SIZE: usize = 4096;
 
-/// All services.
+/// Returns all services.
 pub(super) fn services(config: &Config) -> Value {
     config.services.iter().map(service_json).collect()
 }
 
-/// All checks of the node, and those that name a service.
+/// Returns all checks of the node, and those that name a service.
 pub(super) fn checks(config: &Config) -> Value {
     let rendered = config.checks.iter().map(|check| {
         let mut rendered = common_check(check, OUTPUT_MAX_SIZE);

@@ -1,5 +1,5 @@
-//! The configuration in force as `/v1/agent/self` shows it: Consul 1.8's names and shapes, secrets hidden. What only the
-//! running agent knows (node id, version, Raft's timing) is laid over it by the agent.
+//! Effective configuration for `/v1/agent/self`, in the format of Consul 1.8 and without secrets. The agent adds the
+//! runtime values: node ID, version and Raft timing.
 
 mod cipher_suites;
 mod definitions;
@@ -19,7 +19,7 @@ use table::{From, ROWS};
 const HIDDEN: &str = "hidden";
 
 impl Loaded {
-    /// Returns the configuration as `/v1/agent/self` shows it, without what only a running agent knows.
+    /// Returns the configuration for `/v1/agent/self`, without runtime values.
     #[must_use]
     pub fn debug_config(&self) -> Value {
         let mut rendered = Map::new();
@@ -61,7 +61,7 @@ fn kind_of(key: &str) -> Kind {
     setting(key).map_or(Kind::Any, |setting| setting.kind)
 }
 
-/// A value as it is shown; durations in the form that Go writes.
+/// Returns the value of a key, with durations in Go's format.
 fn of_key(key: &str, value: &Value) -> Value {
     match (kind_of(key), value) {
         (_, Value::Null) => zero(key),
@@ -96,7 +96,7 @@ fn duration(text: &str) -> Value {
     format_duration(std::time::Duration::from_nanos(nanos)).into()
 }
 
-/// An entry such as `provider=aws secret_access_key=...`: the values of what is named like a secret are hidden.
+/// Hides the secret values in an entry such as `provider=aws secret_access_key=...`.
 fn without_secrets(item: &Value) -> Value {
     let Some(text) = item.as_str().filter(|text| text.contains("provider=")) else { return item.clone() };
     let words = text.split(' ').map(|word| match word.split_once('=') {
@@ -112,18 +112,18 @@ fn is_secret(name: &str) -> bool {
     ["key", "token", "secret", "password"].iter().any(|part| name.contains(part))
 }
 
-/// Listening addresses as URLs.
+/// Returns listening addresses as URLs.
 fn urls(scheme: &str, ips: &[IpAddr], port: Option<u16>) -> Vec<Value> {
     let Some(port) = port else { return Vec::new() };
     ips.iter().map(|ip| format!("{scheme}://{}", SocketAddr::new(*ip, port)).into()).collect()
 }
 
-/// The one listening address as a URL; empty when it is off.
+/// Returns the one listening address as a URL; empty when it is off.
 fn url(ip: IpAddr, port: Option<u16>) -> Value {
     urls("tcp", &[ip], port).pop().unwrap_or_else(|| "".into())
 }
 
-/// A port; -1 when it is off.
+/// Returns a port; -1 when it is off.
 fn port(port: Option<u16>) -> Value {
     port.map_or(-1, i64::from).into()
 }

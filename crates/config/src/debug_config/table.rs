@@ -301,7 +301,7 @@ fn prefixes(config: &Config, sign: char) -> Value {
     config.telemetry.prefix_filter.iter().filter_map(|rule| rule.strip_prefix(sign)).collect()
 }
 
-/// The blocks of an HCL value are lists of one.
+/// Returns an object. HCL represents a block as a list with one element.
 fn object(value: &Value) -> Map<String, Value> {
     match value {
         Value::Object(map) => map.clone(),

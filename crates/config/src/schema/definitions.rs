@@ -51,7 +51,7 @@ const fn field(name: &'static str, json: &'static str, kind: FieldKind) -> Field
 const MANAGED_PROXY: &str = "managed proxies were removed in Consul 1.6; use sidecar_service";
 const ENTERPRISE: &str = "it is a Consul Enterprise feature";
 
-/// Other names of fields, each beside the name in the tables.
+/// Field aliases with their canonical names.
 const ALIASES: [(&str, &str); 3] =
     [("script_args", "args"), ("check_id", "id"), ("docker_container", "docker_container_id")];
 

@@ -1,4 +1,4 @@
-//! The fields of config entries, by kind, in the order of answers.
+//! Fields of config entries by kind, in the order of responses.
 
 use model::EntryKind;
 
@@ -93,27 +93,27 @@ use EntryShape::{
     Text, TextMap, Texts, Uint, Uints,
 };
 
-/// A field that answers always show.
+/// Defines a field that responses always include.
 pub(super) const fn always(name: &'static str, shape: EntryShape) -> Field {
     Field { name, alias: "", shape, show: Show::Always }
 }
 
-/// A field that answers show as `null` when it is unset.
+/// Defines a field that is `null` in responses if it is unset.
 pub(super) const fn nullable(name: &'static str, shape: EntryShape) -> Field {
     Field { name, alias: "", shape, show: Show::Nullable }
 }
 
-/// A field that answers show when it is set, also to zero.
+/// Defines a field that responses include if it is set, even to zero.
 pub(super) const fn given(name: &'static str, shape: EntryShape) -> Field {
     Field { name, alias: "", shape, show: Show::Given }
 }
 
-/// A field that answers show when it is not empty.
+/// Defines a field that responses omit if it is empty.
 pub(super) const fn field(name: &'static str, shape: EntryShape) -> Field {
     Field { name, alias: "", shape, show: Show::Filled }
 }
 
-/// The fields of a kind, besides `Kind` and `Name`.
+/// Returns the fields of a kind, besides `Kind` and `Name`.
 #[must_use]
 pub fn entry_fields(kind: EntryKind) -> &'static [EntryField] {
     match kind {

@@ -107,7 +107,7 @@ static API_TLS: [Field; 5] = [
 
 static API_POLICY: [Field; 1] = [field("JWT", Maybe(&JWT_REQUIREMENT))];
 
-/// Providers that must have issued the token of a request, and what it must claim.
+/// Required issuers and claims of the JWT in a request.
 pub(super) static JWT_REQUIREMENT: [Field; 1] = [field("Providers", List(&JWT_REQUIRED_PROVIDER))];
 
 static JWT_REQUIRED_PROVIDER: [Field; 2] = [field("Name", Text), field("VerifyClaims", List(&JWT_CLAIM))];

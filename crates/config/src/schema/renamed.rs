@@ -46,7 +46,7 @@ pub(crate) fn renamed(key: &str) -> Option<&'static Renamed> {
     RENAMED.iter().find(|row| row.old.eq_ignore_ascii_case(key))
 }
 
-/// The host of `host:port`.
+/// Returns the host of `host:port`.
 fn host(given: &Value) -> Value {
     let Some(text) = given.as_str() else { return given.clone() };
     let host = text.rsplit_once(':').map_or(text, |(host, _)| host);
@@ -57,7 +57,7 @@ fn list(given: &Value) -> Value {
     if given.is_string() { vec![given.clone()].into() } else { given.clone() }
 }
 
-/// A block of arguments as an entry of `retry_join`.
+/// Converts a block of arguments to an entry of `retry_join`.
 fn provider(name: &str, given: &Value) -> Value {
     let blocks: Vec<&Map<String, Value>> = match given {
         Value::Array(items) => items.iter().filter_map(Value::as_object).collect(),

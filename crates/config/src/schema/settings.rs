@@ -1,4 +1,4 @@
-//! The rows of what Concord has.
+//! Supported settings.
 
 use super::Kind::{Any, Bool, Definitions, Duration, DurationMap, Float, Int, Text, TextList, TextMap};
 use super::{CHECK, HEADER, SERVICE, Setting, Support, WATCH};
@@ -9,7 +9,7 @@ const fn row(key: &'static str, kind: super::Kind, default: &'static str, doc: &
 
 /// The rows.
 pub(super) static SETTINGS: &[Setting] = &[
-    // Who this agent is.
+    // Identity.
     row("datacenter", Text, "\"dc1\"", "Name of the agent's datacenter.").flag("datacenter"),
     row("primary_datacenter", Text, "\"\"", "Datacenter that owns ACLs, config entries and intentions; defaults to the agent's own."),
     row(
@@ -42,7 +42,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("recover_raft.peers", TextList, "[]", "Servers that remain after the recovery, each as id@ip:port."),
     row("disable_host_node_id", Bool, "true", "Use a random node ID instead of deriving it from the host.")
         .flag("disable-host-node-id"),
-    // Where it listens and what it tells.
+    // Listen and advertise addresses.
     row("bind_addr", Text, "\"0.0.0.0\"", "Address to listen on for traffic between agents.").flag("bind"),
     row("advertise_addr", Text, "\"\"", "Address that other agents use to reach this one; defaults to the bind address.")
         .flag("advertise"),

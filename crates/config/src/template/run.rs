@@ -34,7 +34,7 @@ impl Value {
         }
     }
 
-    /// The text that an action leaves; `None` for interfaces.
+    /// Returns the output of an action, or `None` for interfaces.
     fn text(&self) -> Option<String> {
         match self {
             Self::Interfaces(_) | Self::Interface(_) => None,
@@ -45,7 +45,7 @@ impl Value {
     }
 }
 
-/// The text that a template stands for.
+/// Evaluates a template.
 pub(super) fn evaluate(host: &Host, text: &str) -> Result<String, TemplateError> {
     let variables = vec![("$".to_owned(), Value::Interfaces(host.interfaces.clone()))];
     let dot = Value::Interfaces(host.interfaces.clone());
@@ -56,7 +56,7 @@ pub(super) fn evaluate(host: &Host, text: &str) -> Result<String, TemplateError>
 
 struct Run<'a> {
     host: &'a Host,
-    /// Those in force, the innermost last.
+    /// Variables in scope, with the innermost last.
     variables: Vec<(String, Value)>,
     dot: Value,
     out: String,
@@ -196,7 +196,7 @@ impl Run<'_> {
     }
 }
 
-/// The error for a function without interfaces to work on.
+/// Returns the error for a function whose input is not a list of interfaces.
 fn after_text(words: &[&str], rendered: String) -> TemplateError {
     const STEPS: [&str; 10] =
         ["include", "exclude", "sort", "unique", "limit", "offset", "math", "attr", "Attr", "join"];
@@ -215,7 +215,7 @@ fn field_of(found: &Interface, field: &str) -> Option<Value> {
     }
 }
 
-/// The functions of every Go template that compare and combine; `None` for other names or arguments.
+/// Applies the comparison and logic functions of Go templates. Returns `None` for other names or arguments.
 fn compared(name: &str, arguments: &[Value]) -> Option<Value> {
     use std::cmp::Ordering::{Equal, Greater, Less};
     let order = |one: &Value, other: &Value| match (one, other) {

@@ -50,7 +50,7 @@ enum Piece<'a> {
     Action(&'a str),
 }
 
-/// Cuts a text at `{{` and `}}`. `{{- ` and ` -}}` take the white space beside them away; comments are left out.
+/// Splits a text at `{{` and `}}`. `{{- ` and ` -}}` trim adjacent white space; comments are omitted.
 fn pieces(text: &str) -> Result<Vec<Piece<'_>>, TemplateError> {
     let (mut pieces, mut rest, mut trims) = (Vec::new(), text, false);
     while let Some((before, after)) = rest.split_once("{{") {
@@ -73,7 +73,7 @@ fn pieces(text: &str) -> Result<Vec<Piece<'_>>, TemplateError> {
     Ok(pieces)
 }
 
-/// The place of the `}}` that closes an action; those in quotes do not count.
+/// Returns the position of the `}}` that closes an action, ignoring quoted ones.
 fn end_of_action(text: &str) -> Option<usize> {
     let (mut quote, mut is_escaped) = (None, false);
     for (at, letter) in text.char_indices() {
@@ -177,7 +177,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// The variables and the value of `$a, $b := value`.
+/// Returns the variables and the value of `$a, $b := value`.
 fn assignment(text: &str) -> (Option<&str>, &str) {
     match text.split_once(":=").or_else(|| text.split_once(" = ")) {
         Some((variables, value)) if variables.trim_start().starts_with('$') => (Some(variables), value),
@@ -221,7 +221,7 @@ fn calls(letters: &mut CharStream<'_>, depth: usize) -> Option<Vec<Vec<Term>>> {
     calls.iter().all(|call| !call.is_empty()).then_some(calls)
 }
 
-/// The rest of a quoted text. Between double quotes a backslash keeps the quote and the backslash behind it.
+/// Reads the rest of a quoted text. In double quotes, a backslash escapes quotes and backslashes.
 fn quoted(letters: &mut CharStream<'_>, quote: char) -> Option<String> {
     let mut text = String::new();
     loop {

@@ -1,5 +1,5 @@
-//! Configuration files, good and broken, with the exact text that the user gets: `corpus/NAME.{hcl,json}` and
-//! `corpus/NAME.{hcl,json}.out`. `UPDATE=1 cargo test -p config` writes the texts anew; review the diff.
+//! Valid and invalid configuration files with their exact output: `corpus/NAME.{hcl,json}` and
+//! `corpus/NAME.{hcl,json}.out`. `UPDATE=1 cargo test -p config` rewrites the output; review the diff.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -10,7 +10,7 @@ fn host() -> Host {
     Host { name: "testhost".to_owned(), interfaces: vec![interface], ..Host::default() }
 }
 
-/// Result of loading a text, in both formats.
+/// Loads a text in both formats.
 fn outcomes(text: &str) -> [Result<String, String>; 2] {
     [Format::Hcl, Format::Json].map(|format| {
         let files = vec![Source { name: "x".to_owned(), format, text: text.to_owned() }];
@@ -97,7 +97,7 @@ fn deep_nesting_is_refused() {
     }
 }
 
-/// Twice the lines take about twice the work: a file with a line for each of many keys would not end otherwise.
+/// Parsing must take linear time; otherwise this test does not finish.
 #[test]
 fn a_long_file_is_read_line_by_line() {
     let mut text = "data_dir = \"/d\"\nbind_addr = \"10.0.0.5\"\n".to_owned();
