@@ -381,19 +381,14 @@ async fn start_registrations(
     settings: local::LocalSettings,
 ) -> Result<Arc<LocalAgent>> {
     let (services, checks) = definitions(config, &settings.tokens)?;
-    let asked = backend.clone();
-    let send_request: local::ServerCall = Arc::new(move |request| {
-        let backend = asked.clone();
+    let (backend, pool) = (backend.clone(), lan.clone());
+    let call: local::ServerCall = Arc::new(move |request| {
+        let backend = backend.clone();
         Box::pin(async move { backend.call(request).await })
     });
-    let local = LocalAgent::open(settings, config.data_dir.as_deref(), &services, &checks, Some(send_request)).await?;
+    let local = LocalAgent::open(settings, config.data_dir.as_deref(), &services, &checks, Some(call.clone())).await?;
     tasks.spawn(local.clone().run());
-    let (backend, pool) = (backend.clone(), lan.clone());
-    let call = move |request| {
-        let backend = backend.clone();
-        async move { backend.call(request).await }
-    };
-    tasks.spawn(local::sync::run(local.clone(), call, move || pool.members().len()));
+    tasks.spawn(local::sync::run(local.clone(), call, Box::new(move || pool.members().len())));
     Ok(local)
 }
 

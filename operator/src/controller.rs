@@ -9,7 +9,7 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::{DaemonSet, StatefulSet};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::api::Api;
+use kube::api::{Api, ApiResource, DynamicObject};
 use kube::runtime::controller::Action as Requeue;
 use kube::runtime::events::{Recorder, Reporter};
 use kube::runtime::reflector::ObjectRef;
@@ -193,19 +193,36 @@ pub async fn run(client: Client, scope: Scope, metrics: Arc<Metrics>) {
     let ours = watcher::Config::default().labels(&format!("app.kubernetes.io/managed-by={MANAGER}"));
     let pods =
         ours.clone().labels(&format!("app.kubernetes.io/managed-by={MANAGER},app.kubernetes.io/component=server"));
-    let controller = Controller::new(api::<ConsulCluster>(&client, namespace), watcher::Config::default())
-        .owns(api::<StatefulSet>(&client, namespace), ours.clone())
-        .owns(api::<DaemonSet>(&client, namespace), ours.clone())
-        .owns(api::<Service>(&client, namespace), ours.clone())
-        .owns(api::<ConfigMap>(&client, namespace), ours.clone())
-        .owns(api::<ServiceAccount>(&client, namespace), ours.clone())
-        .owns(api::<PodDisruptionBudget>(&client, namespace), ours)
-        .watches(api::<Pod>(&client, namespace), pods, |pod| cluster_of(&pod));
+    let controller = Controller::new(api::<ConsulCluster>(&client, namespace), watcher::Config::default()).watches(
+        api::<Pod>(&client, namespace),
+        pods,
+        |pod| cluster_of(&pod),
+    );
+    // Dynamic types, because the watcher is compiled again for each Rust type.
+    let controller = owned_kinds().into_iter().fold(controller, |controller, kind| {
+        let api: Api<DynamicObject> = match namespace {
+            Some(namespace) => Api::namespaced_with(client.clone(), namespace, &kind),
+            None => Api::all_with(client.clone(), &kind),
+        };
+        controller.owns_with(api, kind, ours.clone())
+    });
     let clusters = controller.store();
     tokio::select! {
         () = run_controller(controller, run_once, Arc::new(context)) => {}
         () = dns::clean(&client, &clusters, namespace) => {}
     }
+}
+
+/// Returns the kinds of owned objects whose changes trigger a reconciliation.
+fn owned_kinds() -> [ApiResource; 6] {
+    [
+        ApiResource::erase::<StatefulSet>(&()),
+        ApiResource::erase::<DaemonSet>(&()),
+        ApiResource::erase::<Service>(&()),
+        ApiResource::erase::<ConfigMap>(&()),
+        ApiResource::erase::<ServiceAccount>(&()),
+        ApiResource::erase::<PodDisruptionBudget>(&()),
+    ]
 }
 
 /// Returns the API for objects of one namespace, or of all.

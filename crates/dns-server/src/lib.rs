@@ -26,6 +26,7 @@ use std::io;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -36,17 +37,23 @@ pub type Current = ArcSwap<DnsServer>;
 ///
 /// # Errors
 /// If a socket cannot be registered with the runtime.
-pub async fn serve(server: Arc<Current>, listeners: Vec<Listener>, stop: CancellationToken) -> io::Result<()> {
-    let tasks = TaskTracker::new();
-    for listener in listeners {
-        let udp = udp::Socket::new(listener.udp)?;
-        for _ in 0..limits::UDP_WORKERS {
-            tasks.spawn(udp::serve(Arc::clone(&server), Arc::clone(&udp), stop.clone()));
+pub fn serve(
+    server: Arc<Current>,
+    listeners: Vec<Listener>,
+    stop: CancellationToken,
+) -> BoxFuture<'static, io::Result<()>> {
+    Box::pin(async move {
+        let tasks = TaskTracker::new();
+        for listener in listeners {
+            let udp = udp::Socket::new(listener.udp)?;
+            for _ in 0..limits::UDP_WORKERS {
+                tasks.spawn(udp::serve(Arc::clone(&server), Arc::clone(&udp), stop.clone()));
+            }
+            let tcp = tokio::net::TcpListener::from_std(listener.tcp)?;
+            tasks.spawn(tcp::serve(Arc::clone(&server), tcp, stop.clone()));
         }
-        let tcp = tokio::net::TcpListener::from_std(listener.tcp)?;
-        tasks.spawn(tcp::serve(Arc::clone(&server), tcp, stop.clone()));
-    }
-    tasks.close();
-    tasks.wait().await;
-    Ok(())
+        tasks.close();
+        tasks.wait().await;
+        Ok(())
+    })
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use backend::connection_limit::ConnectionLimiter;
+use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Uri};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -34,15 +35,17 @@ use super::{HttpState, dispatch};
 ///
 /// # Errors
 /// If a socket cannot be registered with the runtime.
-pub async fn serve(
+pub fn serve(
     state: Arc<HttpState>,
     listeners: Vec<Listener>,
     limiter: Arc<ConnectionLimiter>,
     stop: CancellationToken,
-) -> io::Result<()> {
-    let router = Router::new().fallback(dispatch::answer).with_state(state);
-    let waits = Timeouts { head: HEAD_WAIT, stop: STOP_WAIT };
-    Server::new(router, limiter, waits, stop).run(listeners).await
+) -> BoxFuture<'static, io::Result<()>> {
+    Box::pin(async move {
+        let router = Router::new().fallback(dispatch::answer).with_state(state);
+        let waits = Timeouts { head: HEAD_WAIT, stop: STOP_WAIT };
+        Server::new(router, limiter, waits, stop).run(listeners).await
+    })
 }
 
 /// Timeouts of the HTTP server.

@@ -525,8 +525,10 @@ impl LocalAgent {
     }
 
     /// Runs the background tasks of registrations (expiring TTLs, removing critical services) until dropped.
-    pub async fn run(self: Arc<Self>) {
-        tokio::join!(Arc::clone(&self).reap_critical_services(), self.runner.expire_ttls());
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            tokio::join!(Arc::clone(&self).reap_critical_services(), self.runner.expire_ttls());
+        })
     }
 
     pub(super) async fn on_disk(

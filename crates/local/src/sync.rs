@@ -1,10 +1,10 @@
 //! Anti-entropy task: compares the registrations with the catalog at startup and about every minute, writes local
 //! changes immediately, and retries after failures. `compare` determines what to write.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use model::Token;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -12,57 +12,58 @@ use server::request::{
     Action, Answer, Body, Consistency, ErrorKind, Query, ReadOptions, Request, RequestError, Response,
 };
 
-use super::LocalAgent;
 use super::compare::{Dump, Push, Settled};
 use super::limits::{REMOVALS_AT_ONCE, SYNC_INTERVAL, SYNC_RETRY_FIRST, SYNC_RETRY_MAX, SYNC_SCALE_FROM};
+use super::{LocalAgent, ServerCall};
+
+/// Function that returns the number of members, by which the interval of full comparisons is scaled.
+pub type ClusterSize = Box<dyn Fn() -> usize + Send + Sync>;
 
 /// Keeps the catalog in sync with the local registrations until the returned future is dropped.
 ///
 /// `call` sends requests to the servers; `cluster_size` returns the number of members in the LAN pool.
-pub async fn run<C, F>(local: Arc<LocalAgent>, call: C, cluster_size: impl Fn() -> usize)
-where
-    C: Fn(Request) -> F,
-    F: Future<Output = Result<Response, RequestError>>,
-{
-    let mut changes = local.watch();
-    local.mark_synced(0);
-    let mut rng = SmallRng::from_os_rng();
-    let mut failures: u32 = 0;
-    let mut next_full = Instant::now();
-    loop {
-        let change = *changes.borrow_and_update();
-        let full = next_full <= Instant::now();
-        let result = if full { sync_full(&local, &call).await } else { sync_changes(&local, &call).await };
-        let output_due = local.with_registry_mut(|registry| registry.release_outputs(Instant::now()));
-        let mut wake = output_due.map_or(next_full, |due| due.min(next_full));
-        // If the servers are unreachable, a local change does not trigger an earlier retry.
-        let mut unreachable = false;
-        match result {
-            Ok(()) => {
-                failures = 0;
-                if full {
-                    next_full = Instant::now() + full_wait(cluster_size(), rng.random());
-                    wake = output_due.map_or(next_full, |due| due.min(next_full));
+pub fn run(local: Arc<LocalAgent>, call: ServerCall, cluster_size: ClusterSize) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut changes = local.watch();
+        local.mark_synced(0);
+        let mut rng = SmallRng::from_os_rng();
+        let mut failures: u32 = 0;
+        let mut next_full = Instant::now();
+        loop {
+            let change = *changes.borrow_and_update();
+            let full = next_full <= Instant::now();
+            let result = if full { sync_full(&local, &call).await } else { sync_changes(&local, &call).await };
+            let output_due = local.with_registry_mut(|registry| registry.release_outputs(Instant::now()));
+            let mut wake = output_due.map_or(next_full, |due| due.min(next_full));
+            // If the servers are unreachable, a local change does not trigger an earlier retry.
+            let mut unreachable = false;
+            match result {
+                Ok(()) => {
+                    failures = 0;
+                    if full {
+                        next_full = Instant::now() + full_wait(cluster_size(), rng.random());
+                        wake = output_due.map_or(next_full, |due| due.min(next_full));
+                    }
+                }
+                Err(error) => {
+                    let wait = retry_wait(failures, rng.random());
+                    failures = failures.saturating_add(1);
+                    log_failure(failures, full, &error, wait);
+                    unreachable = !is_refusal(&error);
+                    wake = Instant::now() + wait;
                 }
             }
-            Err(error) => {
-                let wait = retry_wait(failures, rng.random());
-                failures = failures.saturating_add(1);
-                log_failure(failures, full, &error, wait);
-                unreachable = !is_refusal(&error);
-                wake = Instant::now() + wait;
+            if !unreachable {
+                local.mark_synced(change);
             }
+            tokio::select! {
+                () = tokio::time::sleep_until(wake.into()) => {}
+                changed = changes.changed(), if !unreachable => if changed.is_err() { return },
+                () = local.full_sync_wanted() => next_full = Instant::now(),
+            }
+            local.with_registry_mut(|registry| registry.release_outputs(Instant::now()));
         }
-        if !unreachable {
-            local.mark_synced(change);
-        }
-        tokio::select! {
-            () = tokio::time::sleep_until(wake.into()) => {}
-            changed = changes.changed(), if !unreachable => if changed.is_err() { return },
-            () = local.full_sync_wanted() => next_full = Instant::now(),
-        }
-        local.with_registry_mut(|registry| registry.release_outputs(Instant::now()));
-    }
+    })
 }
 
 /// Logs a failure. The first failures are expected while a cluster is forming.
@@ -75,11 +76,7 @@ fn log_failure(failures: u32, full: bool, error: &RequestError, wait: Duration) 
     }
 }
 
-async fn sync_full<C, F>(local: &LocalAgent, call: &C) -> Result<(), RequestError>
-where
-    C: Fn(Request) -> F,
-    F: Future<Output = Result<Response, RequestError>>,
-{
+async fn sync_full(local: &LocalAgent, call: &ServerCall) -> Result<(), RequestError> {
     // Only this agent writes the records of its node, so the response is still valid when it arrives.
     let dump = fetch_dump(local, call).await?;
     local.with_registry_mut(|registry| {
@@ -90,11 +87,7 @@ where
     sync_changes(local, call).await
 }
 
-async fn fetch_dump<C, F>(local: &LocalAgent, call: &C) -> Result<Dump, RequestError>
-where
-    C: Fn(Request) -> F,
-    F: Future<Output = Result<Response, RequestError>>,
-{
+async fn fetch_dump(local: &LocalAgent, call: &ServerCall) -> Result<Dump, RequestError> {
     let options = ReadOptions { consistency: Consistency::Default, ..ReadOptions::default() };
     let query = Query::NodeDump { node: local.node().node.clone() };
     let action = Action::Read(options, query);
@@ -106,11 +99,7 @@ where
 }
 
 /// Writes the pending changes. A rejected registration does not affect the others.
-async fn sync_changes<C, F>(local: &LocalAgent, call: &C) -> Result<(), RequestError>
-where
-    C: Fn(Request) -> F,
-    F: Future<Output = Result<Response, RequestError>>,
-{
+async fn sync_changes(local: &LocalAgent, call: &ServerCall) -> Result<(), RequestError> {
     let mut failure = None;
     let pending = local.with_registry(|registry| registry.pending(&local.node()));
     let (removals, registrations): (Vec<Push>, Vec<Push>) =
@@ -146,11 +135,7 @@ where
     failure.map_or(Ok(()), Err)
 }
 
-async fn send<C, F>(local: &LocalAgent, call: &C, push: &Push) -> Result<(), RequestError>
-where
-    C: Fn(Request) -> F,
-    F: Future<Output = Result<Response, RequestError>>,
-{
+async fn send(local: &LocalAgent, call: &ServerCall, push: &Push) -> Result<(), RequestError> {
     let token = match &push.token {
         own if *own != Token::default() => own.clone(),
         _ if push.settles.node => local.agent_token(),

@@ -94,11 +94,11 @@ fn service(json: &str) -> ServiceSpec {
 async fn agent(catalog: &Arc<Mutex<Catalog>>, data_dir: Option<&std::path::Path>) -> Arc<LocalAgent> {
     let local = LocalAgent::open(settings(), data_dir, &[], &[], None).await.expect("opens");
     let catalog = Arc::clone(catalog);
-    let call = move |request| {
+    let call: super::ServerCall = Arc::new(move |request| {
         let response = catalog.lock().expect("no test panics while it holds this").call(request);
-        std::future::ready(response)
-    };
-    tokio::spawn(sync::run(Arc::clone(&local), call, || 1));
+        Box::pin(std::future::ready(response))
+    });
+    tokio::spawn(sync::run(Arc::clone(&local), call, Box::new(|| 1)));
     tokio::spawn(Arc::clone(&local).run());
     local
 }

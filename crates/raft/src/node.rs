@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use model::{NodeName, ServerId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, InitializeError, LinearizableReadError, RaftError};
@@ -121,55 +122,57 @@ impl RaftNode {
     ///
     /// # Errors
     /// Returns an error if the data directory is in use, inaccessible or damaged.
-    pub async fn start(
+    pub fn start(
         settings: RaftSettings,
         store: Store,
         directory: Directory,
         pool: ConnectionPool,
-    ) -> Result<Self, StartError> {
-        let dir = settings.data_dir.as_ref().map(|dir| dir.join("raft"));
-        let lock = settings.data_dir.as_deref().map(DataDirLock::take).transpose().map_err(StartError::DataDir)?;
-        if let Some(data_dir) = &settings.data_dir {
-            super::recover::apply_peers_file(data_dir, settings.id).await?;
-            if let Some(recovery) = &settings.recovery {
-                super::recover::apply_setting(data_dir, settings.id, recovery).await?;
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let dir = settings.data_dir.as_ref().map(|dir| dir.join("raft"));
+            let lock = settings.data_dir.as_deref().map(DataDirLock::take).transpose().map_err(StartError::DataDir)?;
+            if let Some(data_dir) = &settings.data_dir {
+                super::recover::apply_peers_file(data_dir, settings.id).await?;
+                if let Some(recovery) = &settings.recovery {
+                    super::recover::apply_setting(data_dir, settings.id, recovery).await?;
+                }
             }
-        }
-        let log = match &dir {
-            Some(dir) => LogStore::open(&dir.join("wal"))?,
-            None => LogStore::in_memory(),
-        };
-        let snapshots = SnapshotStore::open(dir.map(|dir| dir.join("snapshots"))).map_err(StartError::DataDir)?;
-        let config = settings.to_config().validate().map_err(|error| StartError::Raft(error.to_string()))?;
-        let lease = Arc::new(Lease::new(Duration::from_millis(config.election_timeout_max)));
-        let reader = store.reader();
-        let machine = StateMachine::new(store, snapshots.clone());
-        let network = Network::new(pool, directory.clone());
-        let id = PeerId(settings.id);
-        let raft = Raft::new(id, Arc::new(config), network, log.clone(), machine)
-            .await
-            .map_err(|error| StartError::Raft(error.to_string()))?;
-        let last_contact = Arc::new(LastContact::default());
-        let inbound = Inbound::new(raft.clone(), snapshots, last_contact.clone());
-        let (sender, leadership) = watch::channel(LeaderState::default());
-        let removals = Removals::default();
-        tokio::spawn(follow_leadership(raft.clone(), directory.clone(), sender, removals.clone()));
-        tokio::spawn(take_snapshots(raft.clone(), settings.snapshot_threshold, settings.snapshot_interval));
-        Ok(Self {
-            raft,
-            settings: Arc::new(settings),
-            last_contact,
-            directory,
-            log,
-            inbound,
-            reader,
-            leadership,
-            removals,
-            lease,
-            memory: Arc::default(),
-            restoring: Arc::default(),
-            restored: Arc::default(),
-            lock: Arc::new(Mutex::new(lock)),
+            let log = match &dir {
+                Some(dir) => LogStore::open(&dir.join("wal"))?,
+                None => LogStore::in_memory(),
+            };
+            let snapshots = SnapshotStore::open(dir.map(|dir| dir.join("snapshots"))).map_err(StartError::DataDir)?;
+            let config = settings.to_config().validate().map_err(|error| StartError::Raft(error.to_string()))?;
+            let lease = Arc::new(Lease::new(Duration::from_millis(config.election_timeout_max)));
+            let reader = store.reader();
+            let machine = StateMachine::new(store, snapshots.clone());
+            let network = Network::new(pool, directory.clone());
+            let id = PeerId(settings.id);
+            let raft = Raft::new(id, Arc::new(config), network, log.clone(), machine)
+                .await
+                .map_err(|error| StartError::Raft(error.to_string()))?;
+            let last_contact = Arc::new(LastContact::default());
+            let inbound = Inbound::new(raft.clone(), snapshots, last_contact.clone());
+            let (sender, leadership) = watch::channel(LeaderState::default());
+            let removals = Removals::default();
+            tokio::spawn(follow_leadership(raft.clone(), directory.clone(), sender, removals.clone()));
+            tokio::spawn(take_snapshots(raft.clone(), settings.snapshot_threshold, settings.snapshot_interval));
+            Ok(Self {
+                raft,
+                settings: Arc::new(settings),
+                last_contact,
+                directory,
+                log,
+                inbound,
+                reader,
+                leadership,
+                removals,
+                lease,
+                memory: Arc::default(),
+                restoring: Arc::default(),
+                restored: Arc::default(),
+                lock: Arc::new(Mutex::new(lock)),
+            })
         })
     }
 

@@ -28,6 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::gossip::{CommandError, CoreConfig, Encryption, GossipCore, KeyError, Keyring, Time};
+use futures::future::BoxFuture;
 use rand::Rng as _;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::{broadcast, oneshot};
@@ -128,44 +129,46 @@ impl Drop for PoolTasks {
 
 impl Pool {
     /// Opens the sockets and starts gossiping as the only member. Must be called within a Tokio runtime.
-    pub async fn start(config: PoolConfig) -> Result<Pool, PoolError> {
-        let (encryption, keyring_file) = match config.encryption {
-            Some(PoolEncryption { keys, verify_incoming, verify_outgoing, file }) => {
-                let keyring = Keyring::new(&keys, rand::rng().random())?;
-                (Some(Encryption { keyring, verify_incoming, verify_outgoing }), file)
+    pub fn start(config: PoolConfig) -> BoxFuture<'static, Result<Pool, PoolError>> {
+        Box::pin(async move {
+            let (encryption, keyring_file) = match config.encryption {
+                Some(PoolEncryption { keys, verify_incoming, verify_outgoing, file }) => {
+                    let keyring = Keyring::new(&keys, rand::rng().random())?;
+                    (Some(Encryption { keyring, verify_incoming, verify_outgoing }), file)
+                }
+                None => (None, None),
+            };
+            let (tcp, udp, port) = bind(config.bind).await?;
+            let mut advertise = config.advertise;
+            if advertise.port() == 0 {
+                advertise.set_port(port);
             }
-            None => (None, None),
-        };
-        let (tcp, udp, port) = bind(config.bind).await?;
-        let mut advertise = config.advertise;
-        if advertise.port() == 0 {
-            advertise.set_port(port);
-        }
-        if advertise.ip().is_unspecified() {
-            return Err(PoolError::Advertise(advertise));
-        }
-        let known = match &config.snapshot {
-            Some(path) => known_peers::read(path).await,
-            None => Vec::new(),
-        };
-        let core_config = CoreConfig {
-            name: config.name,
-            advertise,
-            tags: config.tags,
-            timing: config.timing,
-            seed: config.seed,
-            admission: config.admission,
-        };
-        let mut core = GossipCore::new(&core_config, encryption, Time::ZERO)?;
-        core.allow_only(config.networks);
-        let shared = Arc::new(Shared::new(core, config.bind.ip(), keyring_file));
-        let task = tokio::spawn(driver::run(shared.clone(), tcp, udp, config.snapshot, config.rejoins_after_leave));
-        let pool = Pool(Arc::new(PoolTasks { shared, task: tokio::sync::Mutex::new(Some(task)) }));
-        let known: Vec<_> = known.into_iter().filter(|addr| *addr != advertise).collect();
-        if !known.is_empty() {
-            tokio::spawn(known_peers::rejoin(pool.0.shared.clone(), known));
-        }
-        Ok(pool)
+            if advertise.ip().is_unspecified() {
+                return Err(PoolError::Advertise(advertise));
+            }
+            let known = match &config.snapshot {
+                Some(path) => known_peers::read(path).await,
+                None => Vec::new(),
+            };
+            let core_config = CoreConfig {
+                name: config.name,
+                advertise,
+                tags: config.tags,
+                timing: config.timing,
+                seed: config.seed,
+                admission: config.admission,
+            };
+            let mut core = GossipCore::new(&core_config, encryption, Time::ZERO)?;
+            core.allow_only(config.networks);
+            let shared = Arc::new(Shared::new(core, config.bind.ip(), keyring_file));
+            let task = tokio::spawn(driver::run(shared.clone(), tcp, udp, config.snapshot, config.rejoins_after_leave));
+            let pool = Pool(Arc::new(PoolTasks { shared, task: tokio::sync::Mutex::new(Some(task)) }));
+            let known: Vec<_> = known.into_iter().filter(|addr| *addr != advertise).collect();
+            if !known.is_empty() {
+                tokio::spawn(known_peers::rejoin(pool.0.shared.clone(), known));
+            }
+            Ok(pool)
+        })
     }
 
     /// Returns an immutable snapshot of all members, sorted by name.

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use model::{DatacenterCoordinates, MemberStatus, NodeCoordinate, NodeName, ServerId};
 use rpc::connection::CallError;
 use rpc::directory::KnownServer;
@@ -165,23 +166,25 @@ impl Datacenters {
     }
 
     /// Keeps the datacenters and their servers up to date with the WAN pool. Never returns.
-    pub async fn follow(&self, wan: Pool) {
-        let mut events = wan.events();
-        // Only set once, because an agent has one WAN pool.
-        let _ = self.wan.set(wan.clone());
-        let learning = async {
-            loop {
-                self.update(&wan.members());
-                // Missed events do not matter, because the complete member list is read each time.
-                if matches!(events.recv().await, Err(tokio::sync::broadcast::error::RecvError::Closed)) {
-                    return;
+    pub fn follow(&self, wan: Pool) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut events = wan.events();
+            // Only set once, because an agent has one WAN pool.
+            let _ = self.wan.set(wan.clone());
+            let learning = async {
+                loop {
+                    self.update(&wan.members());
+                    // Missed events do not matter, because the complete member list is read each time.
+                    if matches!(events.recv().await, Err(tokio::sync::broadcast::error::RecvError::Closed)) {
+                        return;
+                    }
                 }
+            };
+            tokio::select! {
+                () = learning => {}
+                () = self.probe() => {}
             }
-        };
-        tokio::select! {
-            () = learning => {}
-            () = self.probe() => {}
-        }
+        })
     }
 
     /// Checks the servers of all datacenters regularly. Never returns.

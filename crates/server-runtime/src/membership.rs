@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use model::{MemberStatus, ServerId};
 use raft::membership::{BootstrapAction, Member, Rules, Step, bootstrap_action, next_step};
 use raft::node::{NewServer, ProposeError, RaftNode};
@@ -95,9 +96,11 @@ impl MembershipManager {
     }
 
     /// Runs until Raft stops or the future is dropped.
-    pub async fn run(&self) {
-        self.wait_for_cluster().await;
-        self.maintain().await;
+    pub fn run(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.wait_for_cluster().await;
+            self.maintain().await;
+        })
     }
 
     /// Waits until this server belongs to a cluster, and bootstraps one if this is its task.

@@ -174,7 +174,7 @@ where
         tokio::spawn(accept(socket, tls, Arc::clone(&shared), Arc::clone(&permits), stop.clone()));
     }
     while let Some(Some(stream)) = stop.run_until_cancelled(accepted.recv()).await {
-        spawn_connection(stream, &shared, &permits, &stop);
+        spawn_connection(Box::new(stream), &shared, &permits, &stop);
     }
     stop.cancelled().await;
     Ok(())
@@ -197,14 +197,14 @@ async fn accept(
                 // Options of a socket that is closed already do not matter.
                 let _ = rpc::connection::tune(&stream);
                 let Some(tls) = tls.clone() else {
-                    spawn_connection(stream, &shared, &permits, &stop);
+                    spawn_connection(Box::new(stream), &shared, &permits, &stop);
                     continue;
                 };
                 let (shared, permits, stop) = (Arc::clone(&shared), Arc::clone(&permits), stop.clone());
                 // The handshake has a separate task, so that its memory is released afterwards.
                 tokio::spawn(async move {
                     match stop.run_until_cancelled(tls.accept_grpc(stream)).await {
-                        Some(Ok(stream)) => spawn_connection(stream, &shared, &permits, &stop),
+                        Some(Ok(stream)) => spawn_connection(Box::new(stream), &shared, &permits, &stop),
                         Some(Err(cause)) => {
                             tracing::info!(target: "agent::xds", %peer, cause, "the TLS handshake of a proxy failed");
                         }
@@ -228,12 +228,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for S {}
 
 /// Serves a connection in a new task, until it ends or `stop` is cancelled.
 fn spawn_connection(
-    stream: impl Transport + 'static,
+    stream: Box<dyn Transport>,
     shared: &Arc<Shared>,
     permits: &Arc<Semaphore>,
     stop: &CancellationToken,
 ) {
-    let (stream, shared, permits, stop) = (Box::new(stream), Arc::clone(shared), Arc::clone(permits), stop.clone());
+    let (shared, permits, stop) = (Arc::clone(shared), Arc::clone(permits), stop.clone());
     tokio::spawn(async move {
         // `run_until_cancelled` would store the large future twice.
         tokio::select! {

@@ -276,5 +276,5 @@ async fn claim(client: &Client, claim: &PersistentVolumeClaim, pods: &[ServerPod
 /// Reports whether a node no longer exists. Without permission to read nodes, it returns false.
 async fn is_gone(client: &Client, node: &str) -> bool {
     let nodes: Api<Node> = Api::all(client.clone());
-    matches!(nodes.get_opt(node).await, Ok(None))
+    matches!(nodes.get_metadata_opt(node).await, Ok(None))
 }

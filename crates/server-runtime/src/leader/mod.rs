@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::tokens::{Tokens, now};
+use futures::future::BoxFuture;
 use model::{AgentMember, AutopilotChange, AutopilotConfig, KvHistoryLimits, NodeName, Token};
 use raft::node::{ProposeError, RaftNode};
 use serf::{Pool, member_tags, user_event};
@@ -80,29 +81,31 @@ pub struct LeaderContext {
 }
 
 /// Runs the leader's tasks whenever this server is the leader. Never returns.
-pub async fn run(context: Arc<LeaderContext>) {
-    let mut leadership = context.raft.leadership();
-    loop {
-        if leadership.wait_for(|state| state.is_local).await.is_err() {
-            return;
-        }
-        tracing::info!(target: "agent::leader", "cluster leadership acquired");
-        user_event::announce_leader(&context.lan, &context.node).await;
-        tokio::select! {
-            () = lead(&context) => {}
-            () = context.local.sessions().expire(&context.local) => {}
-            () = expire_keys(&context.raft) => {}
-            () = replication::copy_all(&context) => {}
-            () = peering::maintain_peerings(&context) => {}
-            () = mesh::follow_primary(&context) => {}
-            lost = leadership.wait_for(|state| !state.is_local) => {
-                tracing::info!(target: "agent::leader", "cluster leadership lost");
-                if lost.is_err() {
-                    return;
+pub fn run(context: Arc<LeaderContext>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut leadership = context.raft.leadership();
+        loop {
+            if leadership.wait_for(|state| state.is_local).await.is_err() {
+                return;
+            }
+            tracing::info!(target: "agent::leader", "cluster leadership acquired");
+            user_event::announce_leader(&context.lan, &context.node).await;
+            tokio::select! {
+                () = lead(&context) => {}
+                () = context.local.sessions().expire(&context.local) => {}
+                () = expire_keys(&context.raft) => {}
+                () = replication::copy_all(&context) => {}
+                () = peering::maintain_peerings(&context) => {}
+                () = mesh::follow_primary(&context) => {}
+                lost = leadership.wait_for(|state| !state.is_local) => {
+                    tracing::info!(target: "agent::leader", "cluster leadership lost");
+                    if lost.is_err() {
+                        return;
+                    }
                 }
             }
         }
-    }
+    })
 }
 
 async fn lead(context: &LeaderContext) {
