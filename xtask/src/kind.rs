@@ -5,6 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
+use crate::kubernetes::images;
 use crate::progress::{long_step, step};
 use crate::shell::{command, run};
 use crate::tools;
@@ -32,7 +33,7 @@ pub fn up() -> Result<PathBuf> {
 /// Imports an image archive on the nodes, and gives its image `from` the additional name `to`.
 pub fn load_image(archive: &Path, from: &str, to: &str) -> Result<()> {
     run(kind(["load", "image-archive"]).arg(archive))?;
-    let names = [from, to].map(|name| format!("docker.io/library/{name}"));
+    let names = [from, to].map(images::qualified_name);
     for node in run(&mut kind(["get", "nodes"]))?.lines() {
         run(command("docker", ["exec", node, "ctr", "--namespace=k8s.io", "images", "tag", "--force"]).args(&names))?;
     }

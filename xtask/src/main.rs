@@ -3,6 +3,7 @@
 
 mod bench;
 mod clients;
+mod conda;
 mod crds;
 mod down;
 mod faults;

@@ -1,14 +1,15 @@
 //! The components of Kubernetes, built from their Go modules and cached.
 //!
 //! Each group has a `go.mod` and a `go.sum` in `tests/kubernetes/tools`, which pin versions and checksums. The programs
-//! are cached in `<cache>/bin/<version>/`.
+//! are cached in `<cache>/bin/<version>/`. With micromamba, Kubernetes itself is downloaded instead.
 
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
 use anyhow::Result;
 
-use crate::progress::long_step;
-use crate::{go, tools};
+use crate::progress::{long_step, step};
+use crate::{conda, go, tools};
 
 /// Programs that are built from one Go module with the same flags.
 struct Group {
@@ -48,6 +49,14 @@ const GROUPS: &[Group] = &[
 /// Package of Helm, which only the tests use.
 const HELM: &str = "helm.sh/helm/v3/cmd/helm";
 
+/// Packages of conda-forge with the same minor version of Kubernetes.
+const PACKAGES: &[&str] = &["kubernetes-server=1.34.3", "kubernetes-node=1.34.3", "kubernetes-client=1.34.3"];
+/// Components in [`PACKAGES`].
+const DOWNLOADED: &[&str] =
+    &["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy", "kubectl"];
+/// Directory of the downloaded components, relative to the cache.
+const DOWNLOAD_DIR: &str = "bin/kubernetes-v1.34.3-conda-forge";
+
 /// Returns the group and the build time of a component.
 ///
 /// # Panics
@@ -64,7 +73,27 @@ fn find(name: &str) -> (&'static Group, &'static str, Minutes) {
 
 /// Returns the path of a component in the cache.
 pub fn program(cache: &Path, name: &str) -> PathBuf {
+    let downloaded = cache.join(DOWNLOAD_DIR).join(name);
+    if downloaded.exists() && conda::is_enabled() {
+        return downloaded;
+    }
     cache.join("bin").join(find(name).0.version).join(name)
+}
+
+/// Downloads Kubernetes unless it is cached. A failure is only reported, because the components can be built instead.
+fn try_download(cache: &Path) {
+    static ATTEMPT: Once = Once::new();
+    ATTEMPT.call_once(|| {
+        let target = cache.join(DOWNLOAD_DIR);
+        if target.exists() || !conda::is_enabled() {
+            return;
+        }
+        if let Err(error) =
+            step("download Kubernetes from conda-forge", || conda::download(PACKAGES, DOWNLOADED, &target))
+        {
+            println!("  {error:#}\n  Kubernetes is built from source instead.");
+        }
+    });
 }
 
 /// Builds the components of a cluster that are not cached.
@@ -73,11 +102,14 @@ pub fn build_all(cache: &Path) -> Result<()> {
     programs.into_iter().try_for_each(|(name, ..)| ensure(cache, name).map(drop))
 }
 
-/// Builds a component if it is not cached, and returns its path.
+/// Downloads or builds a component if it is not cached, and returns its path.
 ///
 /// # Errors
 /// Fails when the component cannot be built.
 pub fn ensure(cache: &Path, name: &str) -> Result<PathBuf> {
+    if DOWNLOADED.contains(&name) {
+        try_download(cache);
+    }
     let target = program(cache, name);
     let (group, package, minutes) = find(name);
     if !target.exists() {

@@ -22,6 +22,11 @@ pub fn archive(cache: &Path, image: &str) -> PathBuf {
     cache.join("images").join(format!("{name}.tar"))
 }
 
+/// Returns the name under which containerd stores an image such as `concord:1`.
+pub fn qualified_name(image: &str) -> String {
+    format!("docker.io/library/{image}")
+}
+
 /// Builds the archives that are not cached.
 pub fn build_all(cache: &Path) -> Result<()> {
     for image in [PAUSE, BUSYBOX, COREDNS] {

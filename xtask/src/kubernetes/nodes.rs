@@ -51,7 +51,7 @@ pub fn load(node: &Node, archive: &Path) -> Result<()> {
 
 /// Gives an imported image another name, which replaces an earlier image of that name.
 pub fn tag(node: &Node, from: &str, to: &str) -> Result<()> {
-    let names = [from, to].map(|name| format!("docker.io/library/{name}"));
+    let names = [from, to].map(super::images::qualified_name);
     run(command("ctr", ["-a"]).arg(node.containerd()).args(["-n", "k8s.io", "image", "tag", "--force"]).args(names))
         .map(drop)
 }
