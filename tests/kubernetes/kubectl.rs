@@ -7,8 +7,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
-/// Interval for checking a condition.
-const POLL: Duration = Duration::from_millis(50);
+/// Minimum interval for checking a condition. It grows with the wait, because most checks start kubectl.
+const POLL_MIN: Duration = Duration::from_millis(50);
+/// Maximum interval for checking a condition.
+const POLL_MAX: Duration = Duration::from_millis(600);
 
 /// Minimum duration of a wait that is logged.
 const NOTED: Duration = Duration::from_secs(3);
@@ -81,20 +83,20 @@ fn note(start: Instant, what: &str) {
     }
 }
 
-/// Waits until `send_request` returns a value. Errors count as "not yet"; the last one is reported after the timeout.
-pub fn wait_for<T>(what: &str, at_most: Duration, mut send_request: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+/// Waits until `check` returns a value. Errors count as "not yet"; the last one is reported after the timeout.
+pub fn wait_for<T>(what: &str, at_most: Duration, mut check: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     let start = Instant::now();
     loop {
-        let response = send_request();
-        if let Ok(Some(value)) = response {
+        let result = check();
+        if let Ok(Some(value)) = result {
             note(start, what);
             return Ok(value);
         }
         if start.elapsed() > at_most {
-            let reason = response.err().map_or_else(String::new, |error| format!(": {error:#}"));
+            let reason = result.err().map_or_else(String::new, |error| format!(": {error:#}"));
             bail!("{what}: not so after {} s{reason}", at_most.as_secs());
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep((start.elapsed() / 6).clamp(POLL_MIN, POLL_MAX));
     }
 }
 

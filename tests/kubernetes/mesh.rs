@@ -19,7 +19,7 @@ const CALLS: usize = 10;
 /// The server prints the address that it sees, or a line each second.
 pub const SERVER: &str = "mkdir -p /tmp/www/cgi-bin && cd /tmp/www/cgi-bin && \
                           printf '#!/bin/sh\\necho; echo $REMOTE_ADDR\\n' > caller && \
-                          printf '#!/bin/sh\\necho; for i in $(seq 10); do echo line; sleep 1; done\\n' > slow && \
+                          printf '#!/bin/sh\\necho; while echo line; do sleep 1; done\\n' > slow && \
                           chmod +x caller slow && exec httpd -f -p 8080 -h /tmp/www";
 const CALL: &str = "timeout 10 wget -q -O - http://api/cgi-bin/caller";
 
@@ -135,24 +135,20 @@ pub fn disable_mesh(kubectl: &Kubectl) -> Result<()> {
 fn enabled_during_a_call(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
     let received = || anyhow::Ok(in_web(kubectl, "cat /tmp/slow")?.lines().count());
-    std::thread::scope(|scope| {
-        let open = scope.spawn(|| in_web(kubectl, "wget -q -O /tmp/slow http://api/cgi-bin/slow"));
-        wait_for("an open connection", CHANGED_MAX, || Ok((received()? > 0).then_some(())))?;
-        let start = Instant::now();
-        set_mesh(kubectl, &json!({"enabled": true}))?;
-        wait_for("calls through the mesh", CHANGED_MAX, || {
-            // The proxy of the node connects to the called pod with the address of that pod.
-            Ok(address_of(kubectl, "api")?.contains(&caller(kubectl)?).then_some(()))
-        })?;
-        environment
-            .measurements
-            .ours("spec.mesh.enabled -> running pods call through mutual TLS", seconds(start.elapsed()));
-        let before = received()?;
-        open.join().ok().context("the call panicked")??;
-        ensure!(received()? == 10, "the open connection was interrupted after {before} lines");
-        println!("  {before} of 10 lines came before the mesh, the others on the same connection");
-        Ok(())
-    })
+    in_web(kubectl, "wget -q -O /tmp/slow http://api/cgi-bin/slow > /dev/null 2>&1 & echo $! > /tmp/slow.pid")?;
+    wait_for("an open connection", CHANGED_MAX, || Ok((received()? > 0).then_some(())))?;
+    let start = Instant::now();
+    set_mesh(kubectl, &json!({"enabled": true}))?;
+    wait_for("calls through the mesh", CHANGED_MAX, || {
+        // The proxy of the node connects to the called pod with the address of that pod.
+        Ok(address_of(kubectl, "api")?.contains(&caller(kubectl)?).then_some(()))
+    })?;
+    environment
+        .measurements
+        .ours("spec.mesh.enabled -> running pods call through mutual TLS", seconds(start.elapsed()));
+    let before = received()?;
+    wait_for("more lines on the open connection", CHANGED_MAX, || Ok((received()? > before + 2).then_some(())))?;
+    in_web(kubectl, "kill $(cat /tmp/slow.pid)").map(drop)
 }
 
 fn denied_and_allowed(kubectl: &Kubectl) -> Result<()> {

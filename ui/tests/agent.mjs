@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { chromium } from "playwright-core";
 
 export const program = process.env.CONCORD_BIN ?? "consul";
-const browserPath = process.env.CHROMIUM ?? "/usr/bin/chromium";
+const browserPath = process.env.CHROMIUM ?? "/usr/bin/chromium-headless-shell";
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 const shots = process.env.SCREENSHOTS;
 /** If `ACLS` is set, the agents require tokens and the pages use the management token. The same tests must pass. */

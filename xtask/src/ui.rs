@@ -13,7 +13,8 @@ use crate::stage::Log;
 use crate::tools;
 
 /// Debian packages that the stage needs, by program.
-const PROGRAMS: &[(&str, &str)] = &[("node", "nodejs"), ("npm", "npm"), ("/usr/bin/chromium", "chromium")];
+const PROGRAMS: &[(&str, &str)] =
+    &[("node", "nodejs"), ("npm", "npm"), ("/usr/bin/chromium-headless-shell", "chromium-headless-shell")];
 /// Font of the screenshots.
 const FONT: &[(&str, &str)] = &[("/usr/share/fonts/opentype/inter/Inter-Regular.otf", "fonts-inter")];
 /// Source files of the page, relative to `ui`.

@@ -7,7 +7,7 @@
 //! X-Consul-Token: secret               headers
 //! | body                               body, with lines joined by line feeds; `| @repeat 600000 x` creates a large one
 //! @ meanwhile PUT /v1/kv/a new         another request, sent while this one is blocking
-//! @ takes 900..1500                    allowed duration in milliseconds
+//! @ takes 900..15000                   allowed duration in milliseconds; the maximum must hold on a busy machine
 //! @ any-index                          does not compare indexes in this response
 //! @ any-order                          ignores the order of string lists in the JSON response
 //! @ newer                              also compares headers and fields of versions after 1.8.7
