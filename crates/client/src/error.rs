@@ -2,6 +2,9 @@
 
 use std::io;
 
+/// Consul's message for an unknown token, policy or role.
+pub(crate) const ACL_NOT_FOUND: &str = "ACL not found";
+
 /// Reason why the address of the agent cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
@@ -79,6 +82,15 @@ impl Error {
             Self::Status { status, .. } => Some(*status),
             _ => None,
         }
+    }
+
+    /// Reports whether the requested object does not exist.
+    ///
+    /// For missing tokens, policies and roles, Consul 1.8 returns status 403, which only the text distinguishes from a
+    /// missing permission.
+    #[must_use]
+    pub fn is_not_found(&self) -> bool {
+        matches!(self, Self::Status { status, body } if *status == 404 || body.contains(ACL_NOT_FOUND))
     }
 }
 

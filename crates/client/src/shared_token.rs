@@ -6,11 +6,9 @@ use http::HeaderValue;
 use model::Token;
 use tokio::sync::watch;
 
+use crate::error::ACL_NOT_FOUND;
 use crate::error::AddressError;
 use crate::transport::Reply;
-
-/// Text of the response to a request with an unknown or expired token.
-const UNKNOWN: &str = "ACL not found";
 
 /// Token that several clients use. Clones share it.
 #[derive(Clone, Default)]
@@ -43,7 +41,7 @@ impl SharedToken {
     /// Checks the response to a request with this token.
     pub(crate) fn check(&self, used: Option<HeaderValue>, reply: &Reply) {
         // Responses to requests with an earlier token can arrive late.
-        if reply.status == 403 && reply.text().contains(UNKNOWN) && used == self.current() {
+        if reply.status == 403 && reply.text().contains(ACL_NOT_FOUND) && used == self.current() {
             self.0.unknown.send_replace(used);
         }
     }
@@ -71,12 +69,12 @@ mod tests {
         token.replace(&Token::new("a")).expect("a token");
         let first = token.current();
         token.check(first.clone(), &reply(403, "Permission denied"));
-        token.check(first.clone(), &reply(200, UNKNOWN));
+        token.check(first.clone(), &reply(200, ACL_NOT_FOUND));
         assert!(!is_refused());
         token.check(first.clone(), &reply(403, "rpc error: ACL not found"));
         assert!(is_refused());
         token.replace(&Token::new("b")).expect("a token");
-        token.check(first, &reply(403, UNKNOWN));
+        token.check(first, &reply(403, ACL_NOT_FOUND));
         assert!(!is_refused(), "a late response");
         assert_eq!(token.replace(&Token::new("a\nb")), Err(AddressError::Token));
     }

@@ -48,7 +48,7 @@ impl Server {
                 Err(not_done) => return not_done.into(),
             };
             if let Err(error) = endpoint::finish_write(outcome) {
-                return Attempt::Done(Err(acl::with_kind(error)));
+                return Attempt::Done(Err(error));
             }
         }
         if context.reset_index != 0 {

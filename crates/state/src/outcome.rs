@@ -16,6 +16,8 @@ pub enum Outcome {
     /// The command, or this part of a batch, was rejected and changed nothing. The text is the error message for the
     /// client.
     Error(String),
+    /// Like [`Outcome::Error`], for an ACL command that the caller is no longer allowed to run.
+    Denied(String),
     /// Result of a transaction.
     Txn(TxnResponse),
     /// The command has an unknown type that may be skipped.

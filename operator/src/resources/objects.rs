@@ -144,7 +144,9 @@ pub async fn read(consul: &Client, location: &ObjectLocation) -> Result<Option<L
         }
     };
     let document = match found {
-        Err(error) if is_missing(&error) => return if is_known(consul, &error).await { Ok(None) } else { Err(error) },
+        Err(error) if error.is_not_found() => {
+            return if is_known(consul, &error).await { Ok(None) } else { Err(error) };
+        }
         other => other?,
     };
     if document.is_null() {
@@ -156,15 +158,6 @@ pub async fn read(consul: &Client, location: &ObjectLocation) -> Result<Option<L
         index: document["ModifyIndex"].as_u64().unwrap_or_default(),
         body: Body::Document(document),
     }))
-}
-
-/// Reports whether the error means that the object does not exist. Consul 1.8 returns status 403 with a message for
-/// missing tokens, policies and roles.
-fn is_missing(error: &Error) -> bool {
-    match error {
-        Error::Status { status, body } => *status == NOT_FOUND || body.contains("ACL not found"),
-        _ => false,
-    }
 }
 
 /// Reports whether the client's own token is valid. Consul returns the same error for an invalid token of the caller
@@ -221,7 +214,7 @@ pub async fn remove(consul: &Client, location: &ObjectLocation, live: &LiveObjec
         }
     };
     match removed {
-        Err(error) if is_missing(&error) => Ok(()),
+        Err(error) if error.is_not_found() => Ok(()),
         other => other,
     }
 }

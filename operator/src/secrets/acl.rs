@@ -105,7 +105,7 @@ async fn policy(client: &Client, (name, rules): (&str, &str)) -> Result<(), Erro
 pub async fn read(client: &Client, below: &[&str]) -> Result<Option<Json>, Error> {
     match client.acl_read(below, &[], &QueryOptions::default()).await {
         Ok(response) => Ok(Some(response).filter(|response| !response.is_null())),
-        Err(Error::Status { status, body }) if status == 404 || body.contains("not found") => Ok(None),
+        Err(error) if error.is_not_found() => Ok(None),
         Err(error) => Err(error),
     }
 }

@@ -136,7 +136,7 @@ async fn fetch(
 
 async fn write(context: &LeaderContext, command: Command) -> Result<(), RequestError> {
     match context.raft.propose(command.encode().into()).await {
-        Ok(Outcome::Error(text)) => Err(RequestError::new(ErrorKind::Failed, text)),
+        Ok(Outcome::Error(text) | Outcome::Denied(text)) => Err(RequestError::new(ErrorKind::Failed, text)),
         Ok(Outcome::Txn(response)) if !response.errors.is_empty() => {
             Err(RequestError::new(ErrorKind::Failed, response.errors[0].what.clone()))
         }

@@ -72,15 +72,6 @@ pub fn check_enabled(settings: &AclSettings, action: &Action) -> Result<(), Requ
     }
 }
 
-/// Sets the kind of an error from an applied command, based on its text.
-#[must_use]
-pub fn with_kind(mut error: RequestError) -> RequestError {
-    if error.message.starts_with("Permission denied") || error.message.starts_with("ACL not found") {
-        error.kind = ErrorKind::Denied;
-    }
-    error
-}
-
 fn failed(text: impl Into<String>) -> RequestError {
     RequestError::new(ErrorKind::Failed, text)
 }

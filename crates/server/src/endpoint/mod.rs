@@ -447,6 +447,7 @@ pub fn finish_write(outcome: Outcome) -> Result<Response, RequestError> {
         Outcome::Txn(response) => Ok(Response::Txn(response)),
         Outcome::Skipped => Ok(Response::Written(true)),
         Outcome::Error(text) => Err(failed(text)),
+        Outcome::Denied(text) => Err(RequestError::new(ErrorKind::Denied, text)),
     }
 }
 

@@ -573,6 +573,8 @@ pub enum ErrorKind {
     Busy,
     /// No server can reach the requested datacenter; HTTP 500.
     NoPath,
+    /// The service or check to deregister is not in the catalog; HTTP 500, as in Consul.
+    NotRegistered,
 }
 
 impl From<CaError> for RequestError {

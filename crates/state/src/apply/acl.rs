@@ -6,10 +6,15 @@ use model::{AclAuthMethod, AclPolicy, AclRole, AclToken};
 
 use crate::acl_command::AclCommand;
 use crate::key::key;
+use crate::outcome::Outcome;
 use crate::tables::{BOOTSTRAP, Draft};
 
-/// Applies an ACL command. Returns the error message for the client if it fails.
-pub(crate) fn apply_acl(draft: &mut Draft, index: u64, command: AclCommand) -> Result<bool, String> {
+/// Applies an ACL command.
+pub(crate) fn apply_acl(draft: &mut Draft, index: u64, command: AclCommand) -> Outcome {
+    try_apply(draft, index, command).err().unwrap_or(Outcome::Bool(true))
+}
+
+fn try_apply(draft: &mut Draft, index: u64, command: AclCommand) -> Result<(), Outcome> {
     match command {
         AclCommand::PutToken(token) => put_token(draft, index, *token)?,
         AclCommand::DeleteTokens(accessors) => {
@@ -23,7 +28,7 @@ pub(crate) fn apply_acl(draft: &mut Draft, index: u64, command: AclCommand) -> R
         AclCommand::DeleteRole(id) => draft.delete_role(index, &id),
         AclCommand::PutBindingRule(rule) => {
             if draft.tables.acl.auth_methods.get(&key([&rule.auth_method])).is_none() {
-                return Err(format!("cannot find auth method with name {:?}", rule.auth_method));
+                return Err(Outcome::Error(format!("cannot find auth method with name {:?}", rule.auth_method)));
             }
             draft.put_binding_rule(index, *rule);
         }
@@ -37,53 +42,57 @@ pub(crate) fn apply_acl(draft: &mut Draft, index: u64, command: AclCommand) -> R
             }
         }
     }
-    Ok(true)
+    Ok(())
 }
 
-fn put_token(draft: &mut Draft, index: u64, token: AclToken) -> Result<(), String> {
+fn put_token(draft: &mut Draft, index: u64, token: AclToken) -> Result<(), Outcome> {
     let acl = &draft.tables.acl;
     let other = acl.secrets.get(token.secret_id.secret().as_bytes());
     if other.is_some_and(|other| !other.accessor_id.eq_ignore_ascii_case(&token.accessor_id)) {
-        return Err("Invalid Token: SecretID is already in use".to_owned());
+        return Err(Outcome::Error("Invalid Token: SecretID is already in use".to_owned()));
     }
     if !token.auth_method.is_empty() && acl.auth_methods.get(&key([&token.auth_method])).is_none() {
-        return Err("ACL not found".to_owned());
+        return Err(Outcome::Denied("ACL not found".to_owned()));
     }
     draft.put_token(index, token);
     Ok(())
 }
 
-fn put_policy(draft: &mut Draft, index: u64, policy: AclPolicy) -> Result<(), String> {
+fn put_policy(draft: &mut Draft, index: u64, policy: AclPolicy) -> Result<(), Outcome> {
     let other = draft.tables.acl.policy_names.get(&key([&policy.name]));
     if other.is_some_and(|other| !other.id.eq_ignore_ascii_case(&policy.id)) {
-        return Err(format!("Invalid Policy: A Policy with Name {:?} already exists", policy.name));
+        return Err(Outcome::Error(format!("Invalid Policy: A Policy with Name {:?} already exists", policy.name)));
     }
     draft.put_policy(index, policy);
     Ok(())
 }
 
-fn put_role(draft: &mut Draft, index: u64, role: AclRole) -> Result<(), String> {
+fn put_role(draft: &mut Draft, index: u64, role: AclRole) -> Result<(), Outcome> {
     let other = draft.tables.acl.role_names.get(&key([&role.name]));
     if other.is_some_and(|other| !other.id.eq_ignore_ascii_case(&role.id)) {
-        return Err(format!("Invalid Role: A Role with Name {:?} already exists", role.name));
+        return Err(Outcome::Error(format!("Invalid Role: A Role with Name {:?} already exists", role.name)));
     }
     draft.put_role(index, role);
     Ok(())
 }
 
-fn put_auth_method(draft: &mut Draft, index: u64, method: AclAuthMethod) -> Result<(), String> {
+fn put_auth_method(draft: &mut Draft, index: u64, method: AclAuthMethod) -> Result<(), Outcome> {
     let old = draft.tables.acl.auth_methods.get(&key([&method.name]));
     if old.is_some_and(|old| old.kind != method.kind) {
-        return Err("Changing an auth method's type is not permitted: delete it and create a new one".to_owned());
+        return Err(Outcome::Error(
+            "Changing an auth method's type is not permitted: delete it and create a new one".to_owned(),
+        ));
     }
     draft.put_auth_method(index, method);
     Ok(())
 }
 
-fn bootstrap(draft: &mut Draft, index: u64, token: AclToken, reset_index: u64) -> Result<(), String> {
+fn bootstrap(draft: &mut Draft, index: u64, token: AclToken, reset_index: u64) -> Result<(), Outcome> {
     let done_at = draft.tables.indexes.get(&key([BOOTSTRAP])).copied().unwrap_or(0);
     if done_at != 0 && done_at != reset_index {
-        return Err(format!("Permission denied: ACL bootstrap no longer allowed (reset index: {done_at})"));
+        return Err(Outcome::Denied(format!(
+            "Permission denied: ACL bootstrap no longer allowed (reset index: {done_at})"
+        )));
     }
     put_token(draft, index, token)?;
     draft.note_bootstrap(index);

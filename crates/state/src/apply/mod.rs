@@ -48,7 +48,7 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
             }
             Outcome::from_result(result)
         }
-        Command::Acl(command) => Outcome::from_result(acl::apply_acl(draft, index, command)),
+        Command::Acl(command) => acl::apply_acl(draft, index, command),
         Command::ReapTombstones { index } => {
             draft.reap_tombstones(index);
             Outcome::Bool(true)

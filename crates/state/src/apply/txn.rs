@@ -71,7 +71,7 @@ fn change_key(draft: &mut Draft, index: u64, change: KvChange) -> Results {
     }
     match apply_kv(draft, index, change) {
         Outcome::Bool(false) => Err(refusal(verb, &key)),
-        Outcome::Error(what) => Err(what),
+        Outcome::Error(what) | Outcome::Denied(what) => Err(what),
         Outcome::Bool(true) | Outcome::Locked { .. } | Outcome::Txn(_) | Outcome::Skipped => Ok(match verb {
             KvVerb::Set | KvVerb::Cas | KvVerb::Lock | KvVerb::Unlock => without_value(&draft.tables, &key),
             KvVerb::Delete | KvVerb::DeleteCas | KvVerb::DeleteTree => Vec::new(),
