@@ -304,6 +304,6 @@ async fn step(
     }
     let identity = identity(config, &trust.trust_domain);
     let (names, addresses) = answers_to(&config.auto_config);
-    let signed = ca_client::sign(backend, token, &identity, (&names, &addresses)).await?;
+    let signed = ca_client::sign(backend, token, &identity, &names, &addresses).await?;
     Ok(Some(AutoConfigResult { trust, certificate: signed.issued, settings: issued.settings.clone() }))
 }

@@ -194,7 +194,7 @@ async fn run(options: Options) -> Result<()> {
     tokio::select! {
         result = health::serve(&options.health_address, Arc::clone(&metrics)) => result,
         result = webhook::serve(client.clone(), webhook.clone(), scope.defaults.clone()) => result,
-        result = Box::pin(run_controller(client.clone(), scope.clone(), (options.lease_namespace, webhook), metrics)) => result,
+        result = Box::pin(run_controller(client.clone(), scope.clone(), options.lease_namespace, webhook, metrics)) => result,
     }
 }
 
@@ -203,7 +203,8 @@ async fn run(options: Options) -> Result<()> {
 async fn run_controller(
     client: Client,
     scope: Scope,
-    (lease, webhook): (Option<String>, Option<String>),
+    lease: Option<String>,
+    webhook: Option<String>,
     metrics: Arc<Metrics>,
 ) -> Result<()> {
     let me = format!("{}-{}", std::env::var("HOSTNAME").unwrap_or_default(), uuid::Uuid::new_v4());

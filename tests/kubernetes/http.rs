@@ -65,7 +65,7 @@ pub fn exchange(method: &str, address: &str, path: &str, body: &str) -> Result<(
 }
 
 /// Sends a request from a network namespace and returns the status and the body.
-pub fn send(namespace: &str, method: &str, (address, path): (&str, &str), body: &str) -> Result<(u16, String)> {
+pub fn send(namespace: &str, method: &str, address: &str, path: &str, body: &str) -> Result<(u16, String)> {
     let output = inside(namespace, &["exchange", method, address, path, body])?.stdin(Stdio::null()).output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     let (status, body) = text.split_once(' ').with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;

@@ -69,7 +69,7 @@ impl Site<'_> {
     /// Sends a request to the HTTP API. Returns the status and the body.
     fn send(&self, method: &str, path: &str, token: &str, body: &str) -> Result<(u16, String)> {
         let path = format!("/v1/{path}?token={token}");
-        send(&self.environment.node_namespace, method, (&self.address, &path), body)
+        send(&self.environment.node_namespace, method, &self.address, &path, body)
     }
 
     fn set_mesh(&self, enabled: bool) -> Result<()> {
@@ -85,7 +85,7 @@ impl Site<'_> {
         let kubectl = &self.environment.kubectl;
         let intention = r#"{"Action": "allow"}"#;
         let path = format!("/v1/connect/intentions/exact?source=caller&destination=called&token={}", self.token);
-        let (status, reply) = send(&self.environment.node_namespace, "PUT", (&self.address, &path), intention)?;
+        let (status, reply) = send(&self.environment.node_namespace, "PUT", &self.address, &path, intention)?;
         ensure!(status == 200, "intention: {status} {reply}");
         let called = text(&kubectl.get(&["pod", "called", "-n", NAMESPACE])?, "/status/podIP");
         let call = format!("timeout 10 wget -q -O - http://{called}:8080/cgi-bin/caller");

@@ -67,7 +67,7 @@ impl Agent {
         let arguments: Vec<String> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
         let environment: Vec<_> =
             environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let child = spawn(program, address, (&environment, &arguments), dir.path());
+        let child = spawn(program, address, &environment, &arguments, dir.path());
         Self { child, program: program.clone(), address, arguments, environment, dir }
     }
 
@@ -99,7 +99,7 @@ impl Agent {
     pub fn restart_at(&mut self, address: LoopbackAddress) {
         self.kill();
         self.address = address;
-        self.child = spawn(&self.program, address, (&self.environment, &self.arguments), self.dir.path());
+        self.child = spawn(&self.program, address, &self.environment, &self.arguments, self.dir.path());
     }
 
     /// Returns its address.
@@ -268,7 +268,8 @@ fn both_ends(log: &str) -> String {
 fn spawn(
     program: &Program,
     address: LoopbackAddress,
-    (environment, arguments): (&[(String, String)], &[String]),
+    environment: &[(String, String)],
+    arguments: &[String],
     dir: &Path,
 ) -> Child {
     let log = File::options().create(true).append(true).open(dir.join("log")).expect("a log file");

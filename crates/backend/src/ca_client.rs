@@ -103,7 +103,8 @@ pub async fn sign(
     backend: &Backend,
     token: &Token,
     identity: &Identity,
-    (names, addresses): (&[String], &[IpAddr]),
+    names: &[String],
+    addresses: &[IpAddr],
 ) -> Result<Signed, RequestError> {
     let (key, request) = new_request(identity, names, addresses)?;
     let Response::Json(json) =

@@ -242,7 +242,7 @@ impl Renewer {
             datacenter: self.datacenter.clone(),
             name: self.service.clone(),
         };
-        let mut signed = ca_client::sign(&self.backend, &self.token, &identity, (&self.host_names, &[])).await?;
+        let mut signed = ca_client::sign(&self.backend, &self.token, &identity, &self.host_names, &[]).await?;
         // The index must increase even if that of the state does not, so that blocking queries see the new certificate.
         let index = signed.issued.modify_index.max(last_index + 1);
         signed.issued.modify_index = index;

@@ -64,7 +64,8 @@ pub struct Signed<'a> {
 pub fn authorization(
     request: &Signed<'_>,
     credentials: &Credentials,
-    (region, service): (&str, &str),
+    region: &str,
+    service: &str,
     time: &Stamp,
 ) -> String {
     let Signed { method, path, query, headers, sum } = request;
@@ -124,7 +125,7 @@ mod tests {
         ]);
         headers.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
         let request = Signed { method, path, query, headers: &headers, sum };
-        let all = authorization(&request, &credentials, ("us-east-1", "s3"), &time);
+        let all = authorization(&request, &credentials, "us-east-1", "s3", &time);
         let (rest, signature) = all.rsplit_once("Signature=").expect("it has one");
         let scope = "Credential=AKIAIOSFODNN7EXAMPLE/20130524/us-east-1/s3/aws4_request";
         assert!(rest.starts_with(&format!("AWS4-HMAC-SHA256 {scope},SignedHeaders=")), "{rest}");

@@ -111,7 +111,8 @@ pub fn sign_intermediate(ca: &MeshCa, request: &str, serial: u64, now: SystemTim
 pub fn adopt(
     view: &View,
     primary: &PrimaryRoots,
-    (private_key, certificate): (String, String),
+    private_key: String,
+    certificate: String,
     given: &Json,
     now: SystemTime,
 ) -> Command {

@@ -60,8 +60,8 @@ fn created(ca: &mut MeshCa, key: &KeyPair, now: SystemTime, ttl: Duration) -> Re
     params.serial_number = Some(SerialNumber::from(serial));
     set_validity(&mut params, now, now + ttl);
     let certificate = params.self_signed(key)?;
-    let validity = (rfc3339(now), rfc3339(now + ttl));
-    Ok(to_root(&ca.cluster_id, key, (certificate.der(), certificate.pem()), serial, validity))
+    let validity = rfc3339(now)..rfc3339(now + ttl);
+    Ok(to_root(&ca.cluster_id, key, certificate.der(), certificate.pem(), serial, validity))
 }
 
 /// Creates a root from the configured certificate and key.
@@ -83,8 +83,8 @@ fn given(cluster_id: &str, key: &KeyPair, pem: &str) -> Result<CaRoot, CaError> 
     let time = |at: x509_parser::time::ASN1Time| {
         rfc3339(UNIX_EPOCH + Duration::from_secs(u64::try_from(at.timestamp()).unwrap_or_default()))
     };
-    let validity = (time(parsed.validity().not_before), time(parsed.validity().not_after));
-    let mut root = to_root(cluster_id, key, (&block.contents, pem.trim().to_owned() + "\n"), serial, validity);
+    let validity = time(parsed.validity().not_before)..time(parsed.validity().not_after);
+    let mut root = to_root(cluster_id, key, &block.contents, pem.trim().to_owned() + "\n", serial, validity);
     root.signing_key_id = key_id(&parsed).map(colons).unwrap_or_default();
     Ok(root)
 }
@@ -116,9 +116,10 @@ fn key_id<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a [u8]> {
 fn to_root(
     cluster_id: &str,
     key: &KeyPair,
-    (der, pem): (&[u8], String),
+    der: &[u8],
+    pem: String,
     serial_number: u64,
-    (not_before, not_after): (String, String),
+    validity: std::ops::Range<String>,
 ) -> CaRoot {
     let fingerprint = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, der);
     let (private_key_type, private_key_bits) = keys::kind(key);
@@ -128,8 +129,8 @@ fn to_root(
         serial_number,
         signing_key_id: colons(&keys::id(key)),
         external_trust_domain: cluster_id.to_owned(),
-        not_before,
-        not_after,
+        not_before: validity.start,
+        not_after: validity.end,
         root_cert: pem,
         active: true,
         private_key_type: private_key_type.to_owned(),

@@ -208,7 +208,7 @@ fn join(primary: &MeshCa, store: &mut Store, index: u64) -> MeshCa {
     assert!(!is_current(&store.reader().view(), &roots, now));
     let (key, request) = new_intermediate(&roots).expect("a request");
     let certificate = sign_intermediate(primary, &request, 5, now).expect("signed");
-    let command = adopt(&store.reader().view(), &roots, (key, certificate), &json!({"LeafCertTTL": "1h"}), now);
+    let command = adopt(&store.reader().view(), &roots, key, certificate, &json!({"LeafCertTTL": "1h"}), now);
     let ca = apply(store, index, &command);
     assert!(is_current(&store.reader().view(), &roots, now));
     assert!(!is_current(&store.reader().view(), &roots, now + DAY * 200), "it must be renewed in time");

@@ -118,7 +118,7 @@ impl DnsServer {
         let datacenter = &lookup.datacenter;
         let draft = match &lookup.target {
             Target::Service { service, tag, port } => {
-                self.service(context, datacenter, (service, tag.as_deref(), port.as_deref())).await
+                self.service(context, datacenter, service, tag.as_deref(), port.as_deref()).await
             }
             Target::Imported { peer, service, tag, port } => {
                 let rows = self.imported(datacenter, peer, service, tag.iter().cloned().collect()).await;
@@ -176,7 +176,9 @@ impl DnsServer {
         &self,
         context: Context<'_>,
         datacenter: &str,
-        (service, tag, port): (&str, Option<&str>, Option<&str>),
+        service: &str,
+        tag: Option<&str>,
+        port: Option<&str>,
     ) -> Result<Draft, Failure> {
         let rows = self.instances(datacenter, service, tag.map(str::to_owned).into_iter().collect()).await?;
         // `port.web.service` is not a service, but the parent of the port names.

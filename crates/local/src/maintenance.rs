@@ -24,7 +24,7 @@ impl LocalAgent {
         if !enable {
             return self.deregister_check(&id).await.map(|_| ());
         }
-        let check = self.maintenance_check(id, "Node Maintenance Mode", None, ("node", reason));
+        let check = self.maintenance_check(id, "Node Maintenance Mode", None, "node", reason);
         self.add_maintenance(check, token).await
     }
 
@@ -45,7 +45,7 @@ impl LocalAgent {
         if !enable {
             return self.deregister_check(&id).await.map(|_| ());
         }
-        let check = self.maintenance_check(id, "Service Maintenance Mode", Some(&known), ("service", reason));
+        let check = self.maintenance_check(id, "Service Maintenance Mode", Some(&known), "service", reason);
         self.add_maintenance(check, token).await
     }
 
@@ -54,7 +54,8 @@ impl LocalAgent {
         check_id: CheckId,
         name: &str,
         service: Option<&NodeService>,
-        (what, reason): (&str, &str),
+        what: &str,
+        reason: &str,
     ) -> HealthCheck {
         let notes = if reason.is_empty() {
             format!(

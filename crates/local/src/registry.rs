@@ -141,19 +141,20 @@ impl Registry {
             check.status.clone_from(&existing.check.status);
             check.output.clone_from(&existing.check.output);
         }
-        self.insert_check(check, Some(spec), (token, source), now);
+        self.insert_check(check, Some(spec), token, source, now);
     }
 
     /// Adds a check with a static status (maintenance).
     pub fn put_fixed_check(&mut self, check: HealthCheck, token: Token, now: Instant) {
-        self.insert_check(check, None, (token, Source::Local), now);
+        self.insert_check(check, None, token, Source::Local, now);
     }
 
     fn insert_check(
         &mut self,
         check: HealthCheck,
         spec: Option<CheckSpec>,
-        (token, source): (Token, Source),
+        token: Token,
+        source: Source,
         now: Instant,
     ) {
         let revision = self.next_revision();

@@ -67,16 +67,20 @@ impl NodeProxy {
     }
 }
 
-/// Serves the pods of a Kubernetes node until `stop` is cancelled, then removes the redirections and lets open connections end
-/// within `grace`. `helper` is the socket of the helper. `ready` is notified when the pods that run already are served.
-pub async fn run(
-    client: Client,
-    node: &str,
-    helper: &Path,
-    metrics: Arc<Metrics>,
-    ready: Arc<Notify>,
-    (stop, grace): (CancellationToken, Duration),
-) {
+/// Start and stop signals of a node proxy.
+pub struct Lifecycle {
+    /// Notified when the existing pods are served.
+    pub ready: Arc<Notify>,
+    /// Stops the proxy.
+    pub stop: CancellationToken,
+    /// Time for open connections to finish after the stop.
+    pub grace: Duration,
+}
+
+/// Serves the pods of a Kubernetes node until it is stopped, then removes the redirections. `helper` is the socket of
+/// the helper.
+pub async fn run(client: Client, node: &str, helper: &Path, metrics: Arc<Metrics>, lifecycle: Lifecycle) {
+    let Lifecycle { ready, stop, grace } = lifecycle;
     let shared = Arc::new(NodeProxy {
         client: client.clone(),
         sockets: Sockets::new(helper),

@@ -143,7 +143,7 @@ impl PodProxy {
             let served = Arc::clone(self);
             async move { served.connect(address.parse().map_err(io::Error::other)?).await }
         };
-        outbound::handle(&self.identity, &monitor, (stream, address), &candidates, (dial, |_: &str| {})).await
+        outbound::handle(&self.identity, &monitor, (stream, address), &candidates, dial, |_: &str| {}).await
     }
 
     /// Connects to a destination outside of the mesh, unchanged.
@@ -169,6 +169,6 @@ impl PodProxy {
             connected.set_nodelay(true).map_err(|error| error.to_string())?;
             Ok((connected, target.to_string()))
         };
-        inbound::log_refusal(address, inbound::handle(&self.identity, &monitor, (stream, address), connect).await);
+        inbound::log_refusal(address, inbound::handle(&self.identity, &monitor, stream, address, connect).await);
     }
 }

@@ -22,7 +22,7 @@ pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, settings: Inbo
         let (identity, monitor, target) = (Arc::clone(&proxy.identity), monitor.clone(), Arc::clone(&target));
         async move {
             let connect = |_| async move { Ok((connect(&target).await?, target.to_string())) };
-            log_refusal(address, handle(&identity, &monitor, (stream, address), connect).await);
+            log_refusal(address, handle(&identity, &monitor, stream, address, connect).await);
         }
     };
     accept(&proxy.connections, &socket, &stop, handle).await;
@@ -45,7 +45,8 @@ pub fn log_refusal(address: SocketAddr, handled: Result<(), Refusal>) {
 pub async fn handle<C: Future<Output = Result<(TcpStream, String), String>> + Send>(
     identity: &Identity,
     monitor: &Monitor,
-    (stream, address): (TcpStream, SocketAddr),
+    stream: TcpStream,
+    address: SocketAddr,
     connect: impl FnOnce(String) -> C,
 ) -> Result<(), Refusal> {
     let mut record = monitor.begin(address);

@@ -31,7 +31,7 @@ pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, upstream: Upst
             let candidates = instances.candidates().await;
             let dial = TcpStream::connect::<String>;
             let eject = |address: &str| instances.eject(address);
-            if let Err(cause) = handle(&identity, &monitor, (stream, address), &candidates, (dial, eject)).await {
+            if let Err(cause) = handle(&identity, &monitor, (stream, address), &candidates, dial, eject).await {
                 tracing::warn!(target: "agent::proxy", upstream = &*name, cause, "cannot connect to an upstream");
             }
         }
@@ -49,7 +49,8 @@ pub async fn handle<D: Future<Output = io::Result<TcpStream>> + Send>(
     monitor: &Monitor,
     (mut application, address): (TcpStream, SocketAddr),
     candidates: &Candidates,
-    (dial, eject): (impl Fn(String) -> D, impl Fn(&str)),
+    dial: impl Fn(String) -> D,
+    eject: impl Fn(&str),
 ) -> Result<(), String> {
     let mut record = monitor.begin(address);
     tune(&application).map_err(|error| error.to_string())?;

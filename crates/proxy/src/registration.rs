@@ -138,7 +138,7 @@ pub struct SelfRegistration {
 impl SelfRegistration {
     /// A proxy for a service, that other proxies reach at `host` and `port`.
     #[must_use]
-    pub fn new(client: Client, service: &str, suffix: &str, (host, port): (&str, u16)) -> Self {
+    pub fn new(client: Client, service: &str, suffix: &str, host: &str, port: u16) -> Self {
         let id = match suffix {
             "" => format!("{service}-proxy"),
             suffix => format!("{service}-proxy-{suffix}"),

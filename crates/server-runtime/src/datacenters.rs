@@ -317,7 +317,8 @@ impl Datacenters {
     /// Calls a method of a server in another datacenter, without retries.
     pub(super) async fn call_server(
         &self,
-        (datacenter, server): (&str, &ServerId),
+        datacenter: &str,
+        server: &ServerId,
         method: Method,
         payload: Bytes,
         limit: Duration,

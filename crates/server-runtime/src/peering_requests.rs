@@ -52,7 +52,7 @@ impl Server {
             }
             PeeringRequest::Establish { name, meta, token } => {
                 let establish = |view: &View| {
-                    let command = peering::establish(view, (name, meta), token, self.local_facts());
+                    let command = peering::establish(view, name, meta, token, self.local_facts());
                     command.map(|command| (command, ()))
                 };
                 self.write_peering(establish).await.map(|()| Response::Done)

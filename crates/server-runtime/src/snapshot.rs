@@ -56,7 +56,7 @@ impl Server {
         payload: bytes::Bytes,
         limit: Duration,
     ) -> Result<T, RequestError> {
-        let response = self.datacenters().call_server((&to.datacenter, &to.server), method, payload, limit).await?;
+        let response = self.datacenters().call_server(&to.datacenter, &to.server, method, payload, limit).await?;
         decode(&response)
     }
 

@@ -42,7 +42,7 @@ fn of_gateway(snapshot: &Snapshot<'_>) -> Vec<Json> {
     let listener = |(port, group): (i64, Vec<GatewayListener>)| {
         let name = group.first()?.name.clone();
         let chains: Vec<Json> = group.iter().filter_map(|listener| gateway_chain(snapshot, listener)).collect();
-        let mut found = listener(&name, (&snapshot.bind_host(), port), "OUTBOUND", &Json::Null);
+        let mut found = listener(&name, &snapshot.bind_host(), port, "OUTBOUND", &Json::Null);
         if chains.iter().any(|chain| chain.get("filter_chain_match").is_some()) {
             read_server_names(&mut found);
         }
@@ -95,7 +95,7 @@ fn public(snapshot: &Snapshot<'_>) -> Json {
         chain["filters"] =
             json!([separate_filter(CONNECTIONS, NETWORK_FILTER), tcp_proxy(snapshot, PUBLIC, clusters::LOCAL_SERVICE)]);
     }
-    let mut listener = listener(PUBLIC, (&host, port), "INBOUND", &chain);
+    let mut listener = listener(PUBLIC, &host, port, "INBOUND", &chain);
     if snapshot.config("balance_inbound_connections") == "exact_balance" {
         listener["connection_balance_config"] = json!({"exact_balance": {}});
     }
@@ -127,7 +127,7 @@ fn outbound(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<Json> {
         tcp_proxy(snapshot, &statistics, &clusters::first_cluster(chain)?)
     };
     let chain = json!({"filters": [filter]});
-    Some(listener(&upstream.id, (&upstream.host, upstream.port), "OUTBOUND", &chain))
+    Some(listener(&upstream.id, &upstream.host, upstream.port, "OUTBOUND", &chain))
 }
 
 /// Returns the settings of a listener whose routes are a resource of their own.
@@ -144,7 +144,7 @@ fn prepared_query(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<Json> 
     let cluster = clusters::query_cluster(upstream)?;
     let filter = tcp_proxy(snapshot, &format!("upstream.{}", upstream.id.replace(':', "_")), &cluster);
     let chain = json!({"filters": [filter]});
-    Some(listener(&upstream.id, (&upstream.host, upstream.port), "OUTBOUND", &chain))
+    Some(listener(&upstream.id, &upstream.host, upstream.port, "OUTBOUND", &chain))
 }
 
 /// Returns the listener for a path that can be requested without a certificate.
@@ -155,10 +155,10 @@ fn exposed_path(snapshot: &Snapshot<'_>, path: &ExposedPath) -> Json {
     manager["route_config"] = routes::to_exposed_path(path);
     manager["http_filters"] = json!([extension("router", ROUTER, json!({}))]);
     let chain = json!({"filters": [extension("http", HTTP_MANAGER, manager)]});
-    listener(&name, (&snapshot.bind_host(), path.listener_port), "INBOUND", &chain)
+    listener(&name, &snapshot.bind_host(), path.listener_port, "INBOUND", &chain)
 }
 
-pub(crate) fn listener(name: &str, (host, port): (&str, i64), direction: &str, chain: &Json) -> Json {
+pub(crate) fn listener(name: &str, host: &str, port: i64, direction: &str, chain: &Json) -> Json {
     json!({
         "name": format!("{name}:{host}:{port}"),
         "address": address(host, port),

@@ -57,7 +57,7 @@ pub(crate) fn documents(snapshot: &Snapshot<'_>, kind: Kind) -> Vec<(String, Jso
         Kind::Listener => {
             let chains: Vec<Json> = all.map(|it| it.chain()).collect();
             let port = snapshot.config("bind_port").as_i64().unwrap_or(snapshot.proxy.service.port);
-            let mut found = listener(LISTENER, (&snapshot.bind_host(), port), "INBOUND", &Json::Null);
+            let mut found = listener(LISTENER, &snapshot.bind_host(), port, "INBOUND", &Json::Null);
             read_server_names(&mut found);
             found["filter_chains"] = chains.into();
             if links.is_empty() { Vec::new() } else { vec![(text(&found, "name").to_owned(), found)] }

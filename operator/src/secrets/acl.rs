@@ -25,7 +25,7 @@ const READ_POLICY: (&str, &str) =
 /// Returns the servers' error, for example that there is no leader.
 pub async fn ensure(client: &Client, agent: &Token, anonymous: Anonymous) -> Result<(), Error> {
     policy(client, READ_POLICY).await?;
-    token(client, (AGENT_TOKEN, agent), "Agents of this cluster", AGENT_POLICY).await?;
+    token(client, AGENT_TOKEN, agent, "Agents of this cluster", AGENT_POLICY).await?;
     let Some(mut token) = read(client, &["token", ANONYMOUS_TOKEN]).await? else { return Ok(()) };
     let policies: Vec<Json> = token["Policies"].as_array().cloned().unwrap_or_default();
     let (ours, mut others): (Vec<Json>, Vec<Json>) =
@@ -44,7 +44,8 @@ pub async fn ensure(client: &Client, agent: &Token, anonymous: Anonymous) -> Res
 /// Ensures a token with a policy.
 async fn token(
     client: &Client,
-    (accessor, secret): (&str, &Token),
+    accessor: &str,
+    secret: &Token,
     description: &str,
     rules: (&str, &str),
 ) -> Result<(), Error> {

@@ -5,7 +5,8 @@ use model::Json;
 use serde_json::json;
 
 use super::{
-    DESCRIPTION, FORMAT, ID, META, NO_MERGE, failed, found, full_id, group, render, required, rows, set, show,
+    DESCRIPTION, FORMAT, ID, META, NO_MERGE, ObjectKind, failed, found, full_id, group, render, required, rows, set,
+    show,
 };
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
@@ -44,7 +45,7 @@ commands! { "acl binding-rule";
 }
 
 async fn id_of(client: &Client, parsed: &Parsed, id: &str) -> Result<String, Failure> {
-    let found = full_id(client, parsed, ("binding-rules", "rule", "ID"), id).await;
+    let found = full_id(client, parsed, ObjectKind { list: "binding-rules", noun: "rule", id_field: "ID" }, id).await;
     found.map_err(|reason| Failure::new(format!("Error determining binding rule ID: {reason}")))
 }
 

@@ -79,7 +79,8 @@ const VARIABLE: Flag =
 
 /// Creates or replaces an object and prints it. With `-dry-run`, only prints the effects.
 async fn put(
-    (client, parsed): (&Client, &Parsed),
+    client: &Client,
+    parsed: &Parsed,
     below: &[&str],
     body: &Json,
     wrong: &str,
@@ -95,7 +96,7 @@ async fn put(
 }
 
 /// Deletes an object. With `-dry-run`, only prints the effects.
-async fn delete((client, parsed): (&Client, &Parsed), below: &[&str], wrong: &str, done: String) -> Outcome {
+async fn delete(client: &Client, parsed: &Parsed, below: &[&str], wrong: &str, done: String) -> Outcome {
     let datacenter = query_options(parsed).datacenter;
     if parsed.is_set("dry-run") {
         let effect = client.acl_dry_run(below, None, &datacenter).await.map_err(failed(wrong))?;
@@ -164,31 +165,39 @@ fn templated_policies_in(text: &str) -> Result<Vec<Json>, String> {
     if policies.is_empty() { Err("the file has no TemplatedPolicy".to_owned()) } else { Ok(policies) }
 }
 
+/// Kind of ACL object.
+#[derive(Clone, Copy)]
+struct ObjectKind {
+    /// Path of the list endpoint below `/v1/acl/`.
+    list: &'static str,
+    /// Name in messages.
+    noun: &'static str,
+    /// JSON field with the ID.
+    id_field: &'static str,
+}
+
 /// Expands an ID prefix to the full ID.
-async fn full_id(
-    client: &Client,
-    parsed: &Parsed,
-    (list, what, key): (&str, &str, &str),
-    prefix: &str,
-) -> Result<String, String> {
+async fn full_id(client: &Client, parsed: &Parsed, kind: ObjectKind, prefix: &str) -> Result<String, String> {
+    let ObjectKind { list, noun, id_field } = kind;
     if prefix.len() == 36 {
         return Ok(prefix.to_owned());
     }
     let rows = client.acl_read(&[list], &[], &query_options(parsed)).await.map_err(|error| error.to_string())?;
-    let ids = rows.as_array().into_iter().flatten().filter_map(|row| row[key].as_str());
+    let ids = rows.as_array().into_iter().flatten().filter_map(|row| row[id_field].as_str());
     let found: Vec<&str> = ids.filter(|id| id.starts_with(prefix)).collect();
     match found.as_slice() {
         [id] => Ok((*id).to_owned()),
-        [] => Err(format!("No such {what} ID with prefix: {prefix}")),
-        _ => Err(format!("multiple matches of {what} ID prefix: {prefix}")),
+        [] => Err(format!("No such {noun} ID with prefix: {prefix}")),
+        _ => Err(format!("multiple matches of {noun} ID prefix: {prefix}")),
     }
 }
 
 /// Returns the ID of the object that `-id` or `-name` selects.
-async fn id_of(client: &Client, parsed: &Parsed, (list, one, what): (&str, &str, &str)) -> Result<String, Failure> {
-    let wrong = |reason: String| Failure::new(format!("Error determining {one} ID: {reason}"));
+async fn id_of(client: &Client, parsed: &Parsed, kind: ObjectKind) -> Result<String, Failure> {
+    let ObjectKind { list, noun, .. } = kind;
+    let wrong = |reason: String| Failure::new(format!("Error determining {noun} ID: {reason}"));
     match (parsed.text("id"), parsed.text("name")) {
-        (Some(id), _) => full_id(client, parsed, (list, what, "ID"), id).await.map_err(wrong),
+        (Some(id), _) => full_id(client, parsed, kind, id).await.map_err(wrong),
         (None, Some(name)) => {
             let rows = client.acl_read(&[list], &[], &query_options(parsed)).await;
             let rows = rows.map_err(|error| wrong(error.to_string()))?;
@@ -196,7 +205,7 @@ async fn id_of(client: &Client, parsed: &Parsed, (list, one, what): (&str, &str,
             found
                 .and_then(|row| row["ID"].as_str())
                 .map(str::to_owned)
-                .ok_or_else(|| wrong(format!("No such {what} with name {name}")))
+                .ok_or_else(|| wrong(format!("No such {noun} with name {name}")))
         }
         (None, None) => Err(Failure::new("Must specify either the -id or -name parameters")),
     }

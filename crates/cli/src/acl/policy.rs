@@ -3,14 +3,15 @@
 use serde_json::json;
 
 use super::{
-    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, failed, group, id_of, put, render, rows, set, show,
+    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, ObjectKind, failed, group, id_of, put, render, rows, set,
+    show,
 };
 use crate::command::{Command, Failure, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::data;
 
-const KIND: (&str, &str, &str) = ("policies", "policy", "policy");
+const KIND: ObjectKind = ObjectKind { list: "policies", noun: "policy", id_field: "ID" };
 const RULES: Flag = Flag::new("rules", ValueKind::Text("string"), "Rules as text, @FILE, or - for stdin.");
 const FROM_TOKEN: Flag = Flag::new(
     "from-token",
@@ -53,7 +54,7 @@ fn create(parsed: &Parsed) -> Outcome {
     set(&mut body, "Description", parsed.value("description"));
     set(&mut body, "Rules", rules(parsed)?.as_deref());
     with_agent(parsed, async |client| {
-        put((&client, parsed), &["policy"], &body, "Failed to create new policy", show::policy).await
+        put(&client, parsed, &["policy"], &body, "Failed to create new policy", show::policy).await
     })
 }
 
@@ -87,7 +88,7 @@ fn update(parsed: &Parsed) -> Outcome {
         if !datacenters.is_empty() {
             body["Datacenters"] = json!(datacenters);
         }
-        put((&client, parsed), &["policy", &id], &body, &format!("Error updating policy {id:?}"), show::policy).await
+        put(&client, parsed, &["policy", &id], &body, &format!("Error updating policy {id:?}"), show::policy).await
     })
 }
 
@@ -95,7 +96,7 @@ fn delete(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, KIND).await?;
         let (wrong, done) = (format!("Error deleting policy {id:?}"), format!("Policy {id:?} deleted successfully"));
-        super::delete((&client, parsed), &["policy", &id], &wrong, done).await
+        super::delete(&client, parsed, &["policy", &id], &wrong, done).await
     })
 }
 

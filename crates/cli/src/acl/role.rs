@@ -4,15 +4,15 @@ use model::Json;
 use serde_json::json;
 
 use super::{
-    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, NODE_IDENTITY, POLICY_ID, POLICY_NAME, SERVICE_IDENTITY,
-    TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, failed, group, id_of, joined, links, node_identities, put,
-    render, rows, service_identities, set, show, templated_policies,
+    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NAME, NO_MERGE, NODE_IDENTITY, ObjectKind, POLICY_ID, POLICY_NAME,
+    SERVICE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, failed, group, id_of, joined, links,
+    node_identities, put, render, rows, service_identities, set, show, templated_policies,
 };
 use crate::command::{Command, Failure, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
 use crate::flags::Parsed;
 
-const KIND: (&str, &str, &str) = ("roles", "role", "role");
+const KIND: ObjectKind = ObjectKind { list: "roles", noun: "role", id_field: "ID" };
 
 /// The row of the group.
 pub const COMMAND: Command = group("acl role", "Manage Consul's ACL roles", "Shows and changes roles.");
@@ -50,7 +50,7 @@ fn create(parsed: &Parsed) -> Outcome {
         ));
     }
     with_agent(parsed, async |client| {
-        put((&client, parsed), &["role"], &body, "Failed to create new role", show::role).await
+        put(&client, parsed, &["role"], &body, "Failed to create new role", show::role).await
     })
 }
 
@@ -76,7 +76,7 @@ fn update(parsed: &Parsed) -> Outcome {
         set(&mut body, "Name", parsed.text("name"));
         set(&mut body, "Description", parsed.value("description"));
         add_links(&mut body, parsed)?;
-        put((&client, parsed), &["role", &id], &body, &format!("Error updating role {id:?}"), show::role).await
+        put(&client, parsed, &["role", &id], &body, &format!("Error updating role {id:?}"), show::role).await
     })
 }
 
@@ -84,7 +84,7 @@ fn delete(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = id_of(&client, parsed, KIND).await?;
         let (wrong, done) = (format!("Error deleting role {id:?}"), format!("Role {id:?} deleted successfully"));
-        super::delete((&client, parsed), &["role", &id], &wrong, done).await
+        super::delete(&client, parsed, &["role", &id], &wrong, done).await
     })
 }
 

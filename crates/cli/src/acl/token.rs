@@ -5,9 +5,9 @@ use model::Json;
 use serde_json::json;
 
 use super::{
-    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NODE_IDENTITY, POLICY_ID, POLICY_NAME, SERVICE_IDENTITY, TEMPLATED_POLICY,
-    TEMPLATED_POLICY_FILE, VARIABLE, expanded, failed, full_id, group, joined, links, node_identities, put, render,
-    rows, service_identities, set, show, templated_policies,
+    DESCRIPTION, DRY_RUN, FORMAT, ID, META, NODE_IDENTITY, ObjectKind, POLICY_ID, POLICY_NAME, SERVICE_IDENTITY,
+    TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, expanded, failed, full_id, group, joined, links,
+    node_identities, put, render, rows, service_identities, set, show, templated_policies,
 };
 use crate::command::{Command, Failure, Outcome, Run, Shared};
 use crate::connect::{query_options, with_agent};
@@ -64,7 +64,7 @@ commands! { "acl token";
 
 async fn accessor(client: &Client, parsed: &Parsed) -> Result<String, Failure> {
     let Some(id) = parsed.text("id") else { return Err(Failure::new("Must specify the -id parameter")) };
-    let found = full_id(client, parsed, ("tokens", "token", "AccessorID"), id).await;
+    let found = full_id(client, parsed, ObjectKind { list: "tokens", noun: "token", id_field: "AccessorID" }, id).await;
     found.map_err(|reason| Failure::new(format!("Error determining token ID: {reason}")))
 }
 
@@ -99,7 +99,7 @@ fn create(parsed: &Parsed) -> Outcome {
         body[key] = Json::Array(rows);
     }
     with_agent(parsed, async |client| {
-        put((&client, parsed), &["token"], &body, "Failed to create new token", show::token).await
+        put(&client, parsed, &["token"], &body, "Failed to create new token", show::token).await
     })
 }
 
@@ -129,7 +129,7 @@ fn update(parsed: &Parsed) -> Outcome {
         for (key, merge, rows) in link_updates {
             body[key] = if parsed.is_set(merge) { joined(&body, key, rows) } else { Json::Array(rows) };
         }
-        put((&client, parsed), &["token", &id], &body, &format!("Failed to update token {id}"), show::token).await
+        put(&client, parsed, &["token", &id], &body, &format!("Failed to update token {id}"), show::token).await
     })
 }
 
@@ -146,7 +146,7 @@ fn delete(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let id = accessor(&client, parsed).await?;
         let (wrong, done) = (format!("Error deleting token {id:?}"), format!("Token {id:?} deleted successfully"));
-        super::delete((&client, parsed), &["token", &id], &wrong, done).await
+        super::delete(&client, parsed, &["token", &id], &wrong, done).await
     })
 }
 

@@ -54,7 +54,7 @@ async fn intervals(job: &Job, client: &Client, bundle: &mut Bundle, end: Instant
         let now = SystemTime::now();
         println!("==> Beginning capture interval {} ({number})", humantime::format_rfc3339_seconds(now));
         let until = (Instant::now() + job.interval).min(end);
-        interval(job, client, bundle, (now, until)).await?;
+        interval(job, client, bundle, now, until).await?;
         sleep_until(until).await;
         number += 1;
     }
@@ -62,12 +62,7 @@ async fn intervals(job: &Job, client: &Client, bundle: &mut Bundle, end: Instant
 }
 
 /// Captures one interval: the current state, and the log until its end.
-async fn interval(
-    job: &Job,
-    client: &Client,
-    bundle: &mut Bundle,
-    (now, until): (SystemTime, Instant),
-) -> io::Result<()> {
+async fn interval(job: &Job, client: &Client, bundle: &mut Bundle, now: SystemTime, until: Instant) -> io::Result<()> {
     let dir = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs().to_string();
     if job.wants("metrics") {
         fetch(client, bundle, "/v1/agent/metrics", &format!("{dir}/metrics.json")).await?;

@@ -114,7 +114,8 @@ fn run(parsed: &Parsed) -> Outcome {
                 proxy::metrics::serve(metrics, socket, stop).await;
             });
         }
-        let run = async |client| node_proxy::run(client, &node, &socket, metrics, ready, (stop.clone(), GRACE)).await;
+        let lifecycle = node_proxy::Lifecycle { ready, stop: stop.clone(), grace: GRACE };
+        let run = async |client| node_proxy::run(client, &node, &socket, metrics, lifecycle).await;
         match login {
             Some(login) => drop(Box::pin(login.run(&stop, run)).await),
             None => run(client).await,

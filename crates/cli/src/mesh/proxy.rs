@@ -166,7 +166,7 @@ fn registration(parsed: &Parsed, client: &Client, source: &Source) -> Result<Opt
     // Others reach a proxy on all interfaces at the address of its node.
     let host = if host == ANY { "" } else { host };
     let suffix = parsed.text("register-id").unwrap_or_default();
-    Ok(Some(SelfRegistration::new(client.clone(), service, suffix, (host, port))))
+    Ok(Some(SelfRegistration::new(client.clone(), service, suffix, host, port)))
 }
 
 /// Address of all interfaces.

@@ -280,7 +280,7 @@ impl Bucket {
             headers.insert("x-amz-server-side-encryption", "AES256".to_owned());
         }
         let signed = Signed { method: method.as_str(), path: &path, query: &query, headers: &headers, sum };
-        let proof = authorization(&signed, credentials, (&self.settings.region, "s3"), &time);
+        let proof = authorization(&signed, credentials, &self.settings.region, "s3", &time);
         let mark = if query.is_empty() { "" } else { "?" };
         let mut request = Request::builder().method(method).uri(format!("{path}{mark}{query}"));
         for (name, value) in &headers {

@@ -64,7 +64,7 @@ impl Api {
             headers.insert("x-amz-target", target.to_owned());
         }
         let request = Signed { method: "POST", path: "/", query: "", headers: &headers, sum: &sum };
-        let proof = authorization(&request, &self.credentials, (&self.region, self.service), &time);
+        let proof = authorization(&request, &self.credentials, &self.region, self.service, &time);
         headers.insert("authorization", proof);
         let headers: Vec<(&'static str, &str)> = headers.iter().map(|(name, value)| (*name, &**value)).collect();
         let sent = if target.is_some() { Sent::Json(body) } else { Sent::Form(body) };

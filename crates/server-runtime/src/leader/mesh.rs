@@ -101,7 +101,7 @@ async fn adopt_roots(context: &LeaderContext, primary: &str, index: u64) -> Resu
     let certificate = serde_json::from_slice(&certificate).map_err(|_| unexpected())?;
     let command = {
         let (view, given) = (context.raft.reader().view(), Json::Object(context.mesh.ca_config.clone()));
-        connect_ca::adopt(&view, &roots, (key, certificate), &given, SystemTime::now())
+        connect_ca::adopt(&view, &roots, key, certificate, &given, SystemTime::now())
     };
     match context.raft.propose(Command::encode(&command).into()).await {
         Ok(_) => {

@@ -95,7 +95,7 @@ async fn advance(
     let (seen, source_changes) = fetch(context, copy, state).await?;
     let steps = {
         let view = context.raft.reader().load();
-        replication::steps(&view, (&copy.0, &copy.1), &source_changes, now().whole_milliseconds())
+        replication::steps(&view, &copy.0, &copy.1, &source_changes, now().whole_milliseconds())
     };
     let is_changed = !steps.is_empty();
     for step in steps {

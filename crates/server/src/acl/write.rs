@@ -99,7 +99,7 @@ pub fn prepare(
             Ok((Some(AclCommand::DeleteTokens(vec![token.accessor_id.clone()])), Subject::DeletedNames))
         }
         AclWrite::LegacySet { secret, name, is_management, rules } => {
-            legacy_set(view, (secret, name, *is_management, rules), context)
+            legacy_set(view, secret, name, *is_management, rules, context)
         }
         AclWrite::LegacyClone { secret } => {
             let token = view.acl_token_by_secret(secret).ok_or_else(denied)?;
@@ -511,7 +511,10 @@ fn management_token(view: &View, description: &str, context: &Context<'_>) -> Re
 
 fn legacy_set(
     view: &View,
-    (secret, name, is_management, rules): (&Token, &str, bool, &str),
+    secret: &Token,
+    name: &str,
+    is_management: bool,
+    rules: &str,
     context: &Context<'_>,
 ) -> Result<Prepared, RequestError> {
     acl::Rules::parse(rules, acl::Syntax::Legacy)

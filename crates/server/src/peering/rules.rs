@@ -94,12 +94,7 @@ pub fn server_name(datacenter: &str, trust_domain: &str) -> String {
 ///
 /// # Errors
 /// Returns an error if the request is invalid.
-pub fn establish(
-    view: &View,
-    (name, meta): (&str, &TextMap),
-    token: &str,
-    local: Local,
-) -> Result<Command, RequestError> {
+pub fn establish(view: &View, name: &str, meta: &TextMap, token: &str, local: Local) -> Result<Command, RequestError> {
     check_name(name)?;
     check_meta(meta)?;
     let token = PeeringToken::decode(token)
@@ -271,9 +266,9 @@ mod tests {
         assert_eq!(one.reader().view().peering("west").map(|it| it.state), Some(PeeringState::Pending));
 
         let meta = TextMap::new();
-        let refused = establish(&one.reader().view(), ("east", &meta), &again.encode(), local(3)).unwrap_err();
+        let refused = establish(&one.reader().view(), "east", &meta, &again.encode(), local(3)).unwrap_err();
         assert!(refused.message.contains("by this cluster"), "{refused}");
-        let command = establish(&other.reader().view(), ("east", &meta), &again.encode(), local(3)).expect("a command");
+        let command = establish(&other.reader().view(), "east", &meta, &again.encode(), local(3)).expect("a command");
         apply(&mut other, &command);
         let refused = token_for(&mut other, "east", 4).unwrap_err();
         assert!(refused.message.contains("token of the other cluster"), "{refused}");
@@ -315,7 +310,7 @@ mod tests {
             assert!(check_address(address).is_err(), "{address}");
         }
         assert!(check_address("[::1]:8503").is_ok() && check_address("lb.example:443").is_ok());
-        let refused = establish(&store().reader().view(), ("x", &TextMap::new()), "?", local(1)).unwrap_err();
+        let refused = establish(&store().reader().view(), "x", &TextMap::new(), "?", local(1)).unwrap_err();
         assert_eq!(refused.kind, ErrorKind::BadRequest);
     }
 }

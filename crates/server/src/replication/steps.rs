@@ -30,7 +30,8 @@ pub fn progress_of(view: &View, source: &str, prefix: &Key) -> Progress {
 #[must_use]
 pub fn steps(
     view: &View,
-    (of, source): (&ReplicatedKind, &str),
+    of: &ReplicatedKind,
+    source: &str,
     source_changes: &SourceChanges,
     time: Timestamp,
 ) -> Vec<Vec<Command>> {

@@ -109,7 +109,7 @@ fn advance(
     bytes_max: usize,
 ) -> (bool, bool) {
     let source_changes = source_changes(source, of, *progress, bytes_max);
-    let steps = steps(&copy.reader.load(), (of, SOURCE), &source_changes, Timestamp(1_000_000));
+    let steps = steps(&copy.reader.load(), of, SOURCE, &source_changes, Timestamp(1_000_000));
     for command in steps.iter().flatten() {
         let outcome = apply(copy, command);
         let is_done = match &outcome {
@@ -186,7 +186,7 @@ fn policies_stay_in_effect_while_their_names_are_swapped() {
         apply(&mut source, &change);
     }
     let source_changes = source_changes(&source, &of, progress, usize::MAX);
-    for command in steps(&copy.reader.load(), (&of, SOURCE), &source_changes, Timestamp(0)).iter().flatten() {
+    for command in steps(&copy.reader.load(), &of, SOURCE, &source_changes, Timestamp(0)).iter().flatten() {
         assert_eq!(apply(&mut copy, command), Outcome::Bool(true), "{command:?}");
         assert_eq!(copy.reader.load().acl_policies().count(), 2, "{command:?}");
     }

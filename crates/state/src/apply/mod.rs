@@ -101,7 +101,7 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
             Outcome::Bool(true)
         }
         Command::ImportServices(body) => {
-            Outcome::Bool(draft.import_services(index, (&body.name, &body.id), body.services, &body.removed))
+            Outcome::Bool(draft.import_services(index, &body.name, &body.id, body.services, &body.removed))
         }
     }
 }

@@ -100,7 +100,8 @@ impl Draft {
     pub(crate) fn import_services(
         &mut self,
         index: u64,
-        (name, id): (&str, &str),
+        name: &str,
+        id: &str,
         services: Vec<ImportedService>,
         removed: &[ServiceName],
     ) -> bool {
