@@ -2,12 +2,12 @@
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import { useLive } from "./core/live";
-import { go, link, Link, type Place, usePlace } from "./core/router";
+import { go, link, Link, type Route, useRoute } from "./core/router";
 import { settings } from "./core/settings";
 import { keep, kept } from "./core/storage";
-import { Icon, type Sign } from "./parts/icons";
-import { Notes } from "./parts/notes";
-import { Empty, Select } from "./parts/tools";
+import { Icon, type Sign } from "./components/icons";
+import { Notes } from "./components/notifications";
+import { Empty, Select } from "./components/common";
 import { Access } from "./pages/access";
 import { Cluster } from "./pages/cluster";
 import { Entries, EntryPage } from "./pages/entries";
@@ -44,36 +44,36 @@ const PAGES: [name: Sign, title: string][][] = [
   ],
 ];
 
-function Shown({ place }: { place: Place }) {
-  const [page, a, b, c] = place.path;
+function Shown({ route }: { route: Route }) {
+  const [page, a, b, c] = route.path;
   switch (page) {
     case undefined:
     case "services":
-      if (a !== undefined && b !== undefined && c !== undefined) return <InstancePage place={place} name={a} node={b} id={c} />;
-      return a === undefined ? <Services place={place} /> : <Service key={a} place={place} name={a} />;
+      if (a !== undefined && b !== undefined && c !== undefined) return <InstancePage route={route} name={a} node={b} id={c} />;
+      return a === undefined ? <Services route={route} /> : <Service key={a} route={route} name={a} />;
     case "nodes":
-      return a === undefined ? <Nodes place={place} /> : <NodePage key={a} place={place} name={a} />;
+      return a === undefined ? <Nodes route={route} /> : <NodePage key={a} route={route} name={a} />;
     case "kv":
-      return <Kv place={place} />;
+      return <Kv route={route} />;
     case "sessions":
-      return <Sessions place={place} />;
+      return <Sessions route={route} />;
     case "intentions":
-      if (a === "proxies" && b !== undefined) return <ProxyPage key={b} place={place} id={b} />;
-      return a === undefined ? <Intentions place={place} /> : <IntentionPage key={`${a}/${b}`} place={place} source={a} destination={b} />;
+      if (a === "proxies" && b !== undefined) return <ProxyPage key={b} route={route} id={b} />;
+      return a === undefined ? <Intentions route={route} /> : <IntentionPage key={`${a}/${b}`} route={route} source={a} destination={b} />;
     case "config":
-      return a === undefined ? <Entries place={place} /> : <EntryPage key={`${a}/${b}`} place={place} kind={a} name={b} />;
+      return a === undefined ? <Entries route={route} /> : <EntryPage key={`${a}/${b}`} route={route} kind={a} name={b} />;
     case "acls":
-      if (a === "tokens" && b !== undefined) return <TokenPage key={b} place={place} id={b} />;
-      if (a === "policies" && b !== undefined) return <PolicyPage key={b} place={place} id={b} />;
-      if (a === "roles" && b !== undefined) return <RolePage key={b} place={place} id={b} />;
-      return <Access place={place} />;
+      if (a === "tokens" && b !== undefined) return <TokenPage key={b} route={route} id={b} />;
+      if (a === "policies" && b !== undefined) return <PolicyPage key={b} route={route} id={b} />;
+      if (a === "roles" && b !== undefined) return <RolePage key={b} route={route} id={b} />;
+      return <Access route={route} />;
     case "cluster":
-      return <Cluster place={place} />;
+      return <Cluster route={route} />;
     default:
       return (
         <Empty>
           <p>This page does not exist.</p>
-          <Link class="button" href={link(place.datacenter, ["services"])}>
+          <Link class="button" href={link(route.datacenter, ["services"])}>
             Show services
           </Link>
         </Empty>
@@ -98,17 +98,17 @@ function useSearchKey(): void {
 }
 
 export function App() {
-  const place = usePlace();
+  const route = useRoute();
   const main = useRef<HTMLElement>(null);
   const [open, setOpen] = useState(false);
-  const where = place.path.join("/") || "services";
+  const where = route.path.join("/") || "services";
   useSearchKey();
   useEffect(() => {
-    document.title = `${[...place.path].reverse().join(" · ") || "services"} – Concord`;
+    document.title = `${[...route.path].reverse().join(" · ") || "services"} – Concord`;
     setOpen(false);
     // After a navigation, screen readers start at the content. The initial page keeps the browser's behavior.
     if (document.activeElement !== document.body) main.current?.focus({ preventScroll: true });
-  }, [where, place.datacenter]);
+  }, [where, route.datacenter]);
   return (
     <>
       <a class="skip" href="#main" onClick={(event) => (event.preventDefault(), main.current?.focus())}>
@@ -116,7 +116,7 @@ export function App() {
       </a>
       <header class={open ? "frame open" : "frame"}>
         <div class="brand">
-          <Link href={link(place.datacenter, ["services"])}>
+          <Link href={link(route.datacenter, ["services"])}>
             <img src="icon.svg" alt="" width="26" height="26" />
             Concord
           </Link>
@@ -125,13 +125,13 @@ export function App() {
           </button>
         </div>
         <div class="more">
-          <Datacenters place={place} />
+          <Datacenters route={route} />
           <nav aria-label="Pages">
             {PAGES.map((group, i) => (
               <ul key={i}>
                 {group.map(([name, title]) => (
                   <li key={name}>
-                    <Link href={link(place.datacenter, [name])} aria-current={(place.path[0] ?? "services") === name ? "page" : undefined}>
+                    <Link href={link(route.datacenter, [name])} aria-current={(route.path[0] ?? "services") === name ? "page" : undefined}>
                       <Icon sign={name} />
                       {title}
                     </Link>
@@ -141,14 +141,14 @@ export function App() {
             ))}
           </nav>
           <div class="foot">
-            {settings.acls && <SignIn place={place} />}
+            {settings.acls && <SignIn route={route} />}
             <Theme />
             <p>{`Concord ${settings.version}`}</p>
           </div>
         </div>
       </header>
       <main id="main" ref={main} tabIndex={-1}>
-        <Shown place={place} />
+        <Shown route={route} />
       </main>
       <Notes />
     </>
@@ -156,11 +156,11 @@ export function App() {
 }
 
 /** The datacenter menu. Pages of a single object are left when the datacenter changes, because the object may not exist there. */
-function Datacenters({ place }: { place: Place }) {
+function Datacenters({ route }: { route: Route }) {
   const live = useLive<string[]>("/v1/catalog/datacenters", {}, 10_000);
-  const names = [...new Set([place.datacenter, ...(live.data ?? [])])].sort();
+  const names = [...new Set([route.datacenter, ...(live.data ?? [])])].sort();
   const choices = names.map((value) => ({ value, text: value }));
-  return <Select label="Datacenter" value={place.datacenter} choices={choices} onChange={(dc) => go(link(dc, place.path.slice(0, 1)))} />;
+  return <Select label="Datacenter" value={route.datacenter} choices={choices} onChange={(dc) => go(link(dc, route.path.slice(0, 1)))} />;
 }
 
 const THEMES = [

@@ -1,7 +1,7 @@
 // Tests of the ACL pages, and of the other pages with tokens of different permissions.
 import assert from "node:assert/strict";
 import { after, before, it } from "node:test";
-import { ACL, Agent, look, openPage, SECRET, startBrowser } from "./agent.mjs";
+import { ACL, Agent, checkPage, openPage, SECRET, startBrowser } from "./agent.mjs";
 import { Provider } from "./provider.mjs";
 
 let agent;
@@ -11,7 +11,7 @@ let view;
 
 before(async () => {
   [agent, browser, provider] = await Promise.all([Agent.start({ acl: ACL }), startBrowser(), Provider.start()]);
-  view = await openPage(browser, agent, { friends: [provider.url] });
+  view = await openPage(browser, agent, { allowedHosts: [provider.url] });
 });
 
 after(async () => {
@@ -33,12 +33,12 @@ it("shows nothing without a token, says what to do, and refuses one that nobody 
   await agent.put("/v1/kv/hidden", "x");
   await view.goto("dc1/kv?key=hidden");
   await page.getByText("Your token does not allow this.").waitFor();
-  await look(view, "denied");
+  await checkPage(view, "denied");
   await page.getByRole("button", { name: "Enter a token" }).click();
   await page.getByLabel("Secret ID").fill("11111111-2222-3333-4444-555555555555");
   await page.getByRole("button", { name: "Use this token" }).click();
   await page.getByRole("alert").getByText(/ACL not found/).waitFor();
-  await look(view, "token-dialog");
+  await checkPage(view, "token-dialog");
   await page.getByRole("button", { name: "Close", exact: true }).click();
 });
 
@@ -50,7 +50,7 @@ it("takes a token, keeps it out of addresses, and shows what it may see", async 
   await enter(SECRET);
   await row("global-management").first().waitFor();
   assert.ok(!urls.some((url) => url.includes(SECRET)));
-  await look(view, "tokens");
+  await checkPage(view, "tokens");
 });
 
 it("creates a policy, a role and a token", async () => {
@@ -59,10 +59,10 @@ it("creates a policy, a role and a token", async () => {
   await page.getByRole("link", { name: "Create" }).click();
   await page.getByLabel("Name").fill("app-read");
   await page.getByLabel("Rules").fill('key_prefix "app/" { policy = "read" }');
-  await look(view, "policy");
+  await checkPage(view, "policy");
   await page.getByRole("button", { name: "Save" }).click();
   await row("app-read").waitFor();
-  await look(view, "policies");
+  await checkPage(view, "policies");
   await page.getByRole("link", { name: "Create" }).click();
   await page.getByLabel("Name").fill("bad");
   await page.getByLabel("Rules").fill("nonsense {");
@@ -71,10 +71,10 @@ it("creates a policy, a role and a token", async () => {
   await view.goto("dc1/acls/roles/new");
   await page.getByLabel("Name").fill("app");
   await page.getByLabel("app-read").check();
-  await look(view, "role");
+  await checkPage(view, "role");
   await page.getByRole("button", { name: "Save" }).click();
   await row("app").waitFor();
-  await look(view, "roles");
+  await checkPage(view, "roles");
   await view.goto("dc1/acls/tokens/new");
   await page.getByLabel("Description").fill("for the app");
   await page.getByRole("group", { name: "Roles" }).getByLabel("app").check();
@@ -82,21 +82,21 @@ it("creates a policy, a role and a token", async () => {
   await page.getByRole("button", { name: "Show" }).click();
   assert.match(await page.locator("code").first().innerText(), /^[0-9a-f-]{36}$/);
   await page.getByRole("button", { name: "Hide" }).click();
-  await look(view, "token");
+  await checkPage(view, "token");
 });
 
 it("explains what a token may, and why", async () => {
   const { page } = view;
-  const ask = async (access, name) => {
+  const request = async (access, name) => {
     await page.getByRole("combobox", { name: "Access" }).selectOption(access);
     await page.getByLabel("Name of the key").fill(name);
     await page.getByRole("button", { name: "Explain" }).click();
   };
   const answer = page.getByRole("region", { name: "Explanation" });
-  await ask("read", "app/x");
+  await request("read", "app/x");
   await answer.getByText("Allowed").waitFor();
   await answer.getByText("app-read").waitFor();
-  await ask("write", "app/x");
+  await request("write", "app/x");
   await answer.getByText("Denied").waitFor();
   await answer.getByRole("region", { name: "Minimal rule" }).getByText('policy = "write"').waitFor();
 });
@@ -119,7 +119,7 @@ it("uses a token of fewer rights, which sees less", async () => {
   await page.getByLabel("Name of the key").fill("app/x");
   await page.getByRole("button", { name: "Explain" }).click();
   await page.getByRole("region", { name: "Explanation" }).getByText("app-read").waitFor();
-  await look(view, "explain");
+  await checkPage(view, "explain");
   await enter(SECRET);
 });
 
@@ -136,7 +136,7 @@ it("signs in through an OIDC provider, and out again", async () => {
   await agent.put("/v1/acl/binding-rule", { AuthMethod: "company", BindType: "role", BindName: "app", Selector: '"shop" in list.groups' });
   await view.goto("dc1/acls/methods");
   await row("company").getByText("oidc").waitFor();
-  await look(view, "auth-methods");
+  await checkPage(view, "auth-methods");
   await page.getByRole("button", { name: /^Token/ }).click();
   await page.getByLabel("Or sign in with an OIDC auth method").fill("company");
   await page.getByRole("button", { name: "Sign in" }).click();
@@ -144,7 +144,7 @@ it("signs in through an OIDC provider, and out again", async () => {
   assert.ok(!/code|state/.test(page.url()), page.url());
   await view.goto("dc1/kv?key=app%2Fx");
   await page.getByRole("region", { name: "Value", exact: true }).getByText("seen").waitFor();
-  const made = async () => (await agent.ask("GET", "/v1/acl/tokens?authmethod=company")).json().length;
+  const made = async () => (await agent.request("GET", "/v1/acl/tokens?authmethod=company")).json().length;
   assert.equal(await made(), 1);
   await page.getByRole("button", { name: /^Token/ }).click();
   await page.getByRole("button", { name: "Sign out" }).click();

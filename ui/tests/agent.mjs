@@ -21,7 +21,7 @@ const DESKTOP = { width: 1280, height: 800 };
 const PHONE = { width: 390, height: 800 };
 
 /** Timeout of a step in milliseconds. Other programs may keep the machine busy. */
-const PATIENCE = 60_000;
+const TIMEOUT = 60_000;
 
 /** Returns one of 16 million loopback addresses, so that each agent can use the default ports. */
 function loopbackAddress() {
@@ -75,13 +75,13 @@ export class Agent {
   }
 
   async #leader() {
-    const deadline = Date.now() + PATIENCE;
+    const deadline = Date.now() + TIMEOUT;
     for (;;) {
       try {
         const answer = await fetch(`${this.url}/v1/status/leader`);
         if (answer.ok && (await answer.json()) !== "") {
           // The catalog contains the server once the leader has registered it.
-          const nodes = await this.ask("GET", "/v1/catalog/nodes?index=1&wait=5s");
+          const nodes = await this.request("GET", "/v1/catalog/nodes?index=1&wait=5s");
           if (nodes.json().length > 0) return;
         }
       } catch {
@@ -92,7 +92,7 @@ export class Agent {
     }
   }
 
-  async ask(method, path, body, token = this.token) {
+  async request(method, path, body, token = this.token) {
     const headers = token ? { "X-Consul-Token": token } : {};
     const isRaw = body === undefined || typeof body === "string" || body instanceof Uint8Array;
     const text = isRaw ? body : JSON.stringify(body);
@@ -103,7 +103,7 @@ export class Agent {
   }
 
   put(path, body, token) {
-    return this.ask("PUT", path, body, token);
+    return this.request("PUT", path, body, token);
   }
 
   async stop() {
@@ -122,14 +122,14 @@ export async function startBrowser() {
   });
 }
 
-/** Opens a page that fails the test on script errors, refused content and requests to other hosts (except `friends`). */
-export async function openPage(browser, agent, { base = "/ui/", friends = [], ...options } = {}) {
+/** Opens a page that fails the test on script errors, refused content and requests to other hosts (except `allowedHosts`). */
+export async function openPage(browser, agent, { base = "/ui/", allowedHosts = [], ...options } = {}) {
   const context = await browser.newContext({ viewport: DESKTOP, ...options });
   if (acls) await context.addInitScript((secret) => localStorage.setItem("concord:token", secret), SECRET);
   const page = await context.newPage();
-  page.setDefaultTimeout(PATIENCE);
+  page.setDefaultTimeout(TIMEOUT);
   const problems = [];
-  const known = [agent.url, "blob:", "data:", ...friends];
+  const known = [agent.url, "blob:", "data:", ...allowedHosts];
   page.on("pageerror", (error) => problems.push(`script: ${error}`));
   page.on("console", (message) => {
     if (message.type() === "error" && /Content Security Policy|Refused/.test(message.text())) problems.push(message.text());
@@ -165,7 +165,7 @@ async function scan(page, where) {
  * Checks the accessibility of the current page in the light and dark theme and on a phone, where nothing may be cut off.
  * Takes a screenshot for the documentation if requested; with `all`, also in the dark theme and on a phone.
  */
-export async function look(view, name, { all = false } = {}) {
+export async function checkPage(view, name, { all = false } = {}) {
   const { page } = view;
   assert.deepEqual(view.problems, [], name);
   if (acls) return;

@@ -1,7 +1,7 @@
 // Tests of a cluster with several agents: leadership, servers and failed members.
 import assert from "node:assert/strict";
 import { after, before, it } from "node:test";
-import { Agent, look, openPage, startBrowser } from "./agent.mjs";
+import { Agent, checkPage, openPage, startBrowser } from "./agent.mjs";
 
 const agents = [];
 let browser;
@@ -43,7 +43,7 @@ it("hands leadership over", async () => {
   await view.goto("dc1/cluster?tab=servers");
   await row("n2").getByText("voter", { exact: true }).waitFor();
   await row("n3").getByText("voter", { exact: true }).waitFor();
-  await look(view, "servers");
+  await checkPage(view, "servers");
   await press("n2", "Make leader");
   await row("n2").getByText("leader", { exact: true }).waitFor();
 });
@@ -55,7 +55,7 @@ it("removes a server and a member that are gone", async () => {
   await row("n3").waitFor({ state: "detached" });
   await page.getByRole("link", { name: "Members" }).click();
   await row("client").getByText("failed").waitFor();
-  await look(view, "cluster");
+  await checkPage(view, "cluster");
   await press("client", "Force leave");
   await row("client").getByText("left").waitFor();
 });

@@ -64,7 +64,7 @@ it("lays keys out as a tree", async () => {
   assert.deepEqual(seen("b/y/"), ["1b/", "1c/", "1a"]);
 });
 
-it("knows who calls whom, each once and with the best reason", async () => {
+it("lists each call between services once, with the best reason", async () => {
   const { decision, edges } = await load("topology");
   const rule = (SourceName, DestinationName, Action, Precedence) => ({ ID: `${SourceName}${DestinationName}`, SourceName, DestinationName, Action, Precedence });
   const rules = [rule("*", "db", "deny", 8), rule("web", "db", "allow", 9), rule("old", "db", "allow", 9), rule("*", "*", "deny", 5)];

@@ -1,7 +1,7 @@
 // Tests of two datacenters through an agent of the first one.
 import assert from "node:assert/strict";
 import { after, before, it } from "node:test";
-import { Agent, look, openPage, startBrowser } from "./agent.mjs";
+import { Agent, checkPage, openPage, startBrowser } from "./agent.mjs";
 
 let browser;
 let near;
@@ -29,14 +29,14 @@ it("shows and changes what another datacenter has", async () => {
   await choice.locator("option", { hasText: "dc2" }).waitFor({ state: "attached" });
   await choice.selectOption("dc2");
   await row("far-away").waitFor();
-  await look(view, "datacenters");
+  await checkPage(view, "datacenters");
   await far.put("/v1/kv/greeting", "hello from dc2");
   await view.goto("dc2/kv?key=greeting");
   await page.getByText("hello from dc2").waitFor();
   await page.getByRole("button", { name: "Delete" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Delete" }).click();
   await page.getByText("greeting was deleted.").waitFor();
-  assert.equal((await far.ask("GET", "/v1/kv/greeting")).status, 404);
+  assert.equal((await far.request("GET", "/v1/kv/greeting")).status, 404);
 });
 
 it("says what to do when the other datacenter is gone", async () => {

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, before, describe, it } from "node:test";
-import { Agent, look, openPage, startBrowser } from "./agent.mjs";
+import { Agent, checkPage, openPage, startBrowser } from "./agent.mjs";
 
 const JSON_TEXT = '{\n  "title": "Shop",\n  "workers": 8,\n  "features": { "search": true, "beta": null }\n}';
 const YAML_TEXT = "# requests a second\nfree: 10\nhosts:\n  - 'api.example'\n";
@@ -24,7 +24,7 @@ after(async () => {
   await agent?.stop();
 });
 
-const stored = async (key) => (await agent.ask("GET", `/v1/kv/${key}?raw`)).content;
+const stored = async (key) => (await agent.request("GET", `/v1/kv/${key}?raw`)).content;
 const shown = (text) => view.page.getByRole("region", { name: "Value", exact: true }).getByText(text);
 
 describe("keys", () => {
@@ -33,11 +33,11 @@ describe("keys", () => {
     await view.goto("dc1/kv");
     await row("app/").getByRole("link").click();
     await row("config.json").waitFor();
-    await look(view, "keys");
+    await checkPage(view, "keys");
     await row("config.json").getByRole("link").click();
     await page.locator(".t-key", { hasText: '"title"' }).waitFor();
     assert.equal(await page.locator("textarea").count(), 0);
-    await look(view, "key", { all: true });
+    await checkPage(view, "key", { all: true });
     const tree = page.getByRole("navigation", { name: "Folders and keys" });
     await tree.getByRole("link", { name: "limits.yaml" }).click();
     await page.locator(".t-comment", { hasText: "requests a second" }).waitFor();
@@ -69,7 +69,7 @@ describe("keys", () => {
     await shown("first").waitFor();
     await page.getByRole("button", { name: "Edit" }).click();
     await page.getByLabel("Value").fill("second");
-    await look(view, "edit");
+    await checkPage(view, "edit");
     await page.getByRole("button", { name: "Save" }).click();
     await shown("second").waitFor();
     assert.equal(await stored("made/by/hand"), "second");
@@ -77,7 +77,7 @@ describe("keys", () => {
     await shown("first").waitFor();
     await page.getByRole("button", { name: "Compare with current" }).first().click();
     await page.locator(".diff .old", { hasText: "second" }).waitFor();
-    await look(view, "history");
+    await checkPage(view, "history");
     await page.getByRole("button", { name: "Restore" }).first().click();
     await shown("second").waitFor();
     const remove = async () => {
@@ -86,11 +86,11 @@ describe("keys", () => {
       await page.getByText("made/by/hand was deleted.").waitFor();
     };
     await remove();
-    assert.equal((await agent.ask("GET", "/v1/kv/made/by/hand")).status, 404);
+    assert.equal((await agent.request("GET", "/v1/kv/made/by/hand")).status, 404);
     await page.getByRole("button", { name: "Undo" }).click();
     await page.getByText("made/by/hand was restored.").waitFor();
     assert.equal(await stored("made/by/hand"), "second");
-    await agent.ask("DELETE", "/v1/kv/made/by/hand");
+    await agent.request("DELETE", "/v1/kv/made/by/hand");
     await view.goto("dc1/kv?key=made%2Fby%2Fhand");
     await page.getByText("The key made/by/hand does not exist").waitFor();
     await page.getByRole("button", { name: "Restore" }).first().click();
@@ -125,7 +125,7 @@ describe("keys", () => {
     await page.locator("dialog .diff .new", { hasText: "TWO" }).waitFor();
     await page.locator("dialog .diff .new", { hasText: "THREE" }).waitFor();
     assert.equal(await stored("plain"), "one\nTWO\nthree");
-    await look(view, "conflict");
+    await checkPage(view, "conflict");
     await page.getByRole("button", { name: "Use my version" }).click();
     await page.getByRole("button", { name: "Save" }).click();
     await page.getByText("Saved.").waitFor();
@@ -161,14 +161,14 @@ describe("keys", () => {
     const take = (name, text) => page.locator('input[type="file"]').setInputFiles({ name, mimeType: "application/json", buffer: Buffer.from(text) });
     await take("in.json", JSON.stringify(entries));
     await page.getByText("150 keys were imported.").waitFor();
-    assert.equal((await agent.ask("GET", "/v1/kv/in/?keys")).json().length, 150);
+    assert.equal((await agent.request("GET", "/v1/kv/in/?keys")).json().length, 150);
     await take("bad.json", '{"no":1}');
     await page.getByText("This file is not an export").waitFor();
     await view.goto("dc1/kv?prefix=in%2F");
     await page.getByRole("button", { name: "Delete folder" }).click();
     await page.getByRole("dialog").getByRole("button", { name: "Delete folder" }).click();
     await page.getByText("in/ was deleted.").waitFor();
-    assert.equal((await agent.ask("GET", "/v1/kv/in/?keys")).status, 404);
+    assert.equal((await agent.request("GET", "/v1/kv/in/?keys")).status, 404);
   });
 });
 
@@ -177,12 +177,12 @@ describe("sessions and locks", () => {
     const { page, row } = view;
     const { ID } = (await agent.put("/v1/session/create", { Name: "holder", LockDelay: "0s" })).json();
     const lock = (key) => agent.put(`/v1/kv/${key}?acquire=${ID}`, "mine");
-    const holder = async (key) => (await agent.ask("GET", `/v1/kv/${key}`)).json()[0].Session;
+    const holder = async (key) => (await agent.request("GET", `/v1/kv/${key}`)).json()[0].Session;
     await lock("locks/a");
     await lock("locks/b");
     await view.goto("dc1/kv?key=locks%2Fa");
     await page.getByText("Locked by session").waitFor();
-    await look(view, "lock");
+    await checkPage(view, "lock");
     const release = async (button) => {
       await button.click();
       await page.getByRole("dialog").getByRole("button", { name: "Release" }).click();
@@ -194,13 +194,13 @@ describe("sessions and locks", () => {
     await view.goto("dc1/sessions?tab=locks");
     await page.getByRole("button", { name: "Find locks" }).click();
     await row("locks/b").getByText("held by holder on n1").waitFor();
-    await look(view, "locks");
+    await checkPage(view, "locks");
     await release(row("locks/b").getByRole("button", { name: "Release" }));
     await page.getByText("There are no locks").waitFor();
     assert.equal(await holder("locks/b"), undefined);
     await page.getByRole("link", { name: "Sessions", exact: true }).last().click();
     await row("holder").waitFor();
-    await look(view, "sessions");
+    await checkPage(view, "sessions");
     await row("holder").getByRole("button", { name: "Invalidate" }).click();
     await page.getByRole("dialog").getByRole("button", { name: "Invalidate" }).click();
     await page.getByText("There are no sessions.").waitFor();

@@ -1,7 +1,7 @@
 // Tests of the catalog and cluster pages, with all their writes, with an agent without ACLs.
 import assert from "node:assert/strict";
 import { after, before, describe, it } from "node:test";
-import { acls, Agent, look, openPage, startBrowser } from "./agent.mjs";
+import { acls, Agent, checkPage, openPage, startBrowser } from "./agent.mjs";
 import { rejectListeners } from "./envoy.mjs";
 
 const HOSTILE = `<img src=x onerror="window.broken=1">'"&`;
@@ -37,7 +37,7 @@ async function fill() {
   for (const Name of ["web", "api", "api-next"]) await agent.put("/v1/config", { Kind: "service-defaults", Name, Protocol: "http" });
   await agent.put("/v1/config", { Kind: "ingress-gateway", Name: "edge", Listeners: [{ Port: 8443, Protocol: "http", Services: [{ Name: "api", Hosts: ["api.example"] }] }] });
   await agent.put("/v1/config", { Kind: "service-splitter", Name: "api", Splits: [{ Weight: 90, Service: "api" }, { Weight: 10, Service: "api-next" }] });
-  const intend = (SourceName, DestinationName, Action) => agent.ask("POST", "/v1/connect/intentions", { SourceName, DestinationName, SourceType: "consul", Action });
+  const intend = (SourceName, DestinationName, Action) => agent.request("POST", "/v1/connect/intentions", { SourceName, DestinationName, SourceType: "consul", Action });
   await intend("web", "api", "allow");
   await intend("mailer", "api", "allow");
   await intend("*", "postgres", "deny");
@@ -48,7 +48,7 @@ describe("services", () => {
     const { page, row } = view;
     await view.goto("");
     await row("2 instances").getByText("1 critical, 3 passing").waitFor();
-    await look(view, "services", { all: true });
+    await checkPage(view, "services", { all: true });
     await agent.put("/v1/agent/check/pass/web2-ttl");
     await row("2 instances").getByText("4 passing").waitFor();
     await page.getByLabel("Search by name or tag").fill("rust");
@@ -79,7 +79,7 @@ describe("services", () => {
     const { page, row } = view;
     await view.goto("dc1/services/web");
     await row("web-2").waitFor();
-    await look(view, "service");
+    await checkPage(view, "service");
     assert.equal(await page.getByRole("link", { name: "Dashboard" }).getAttribute("href"), "https://grafana.example/d/1?var=web&dc=dc1");
     await page.getByRole("link", { name: "Tags" }).click();
     await row("public").getByText("2 instances").waitFor();
@@ -88,10 +88,10 @@ describe("services", () => {
     await view.goto("dc1/services/web/n1/web");
     await page.getByText("By the clock").waitFor();
     await page.getByText("team").waitFor();
-    await look(view, "instance");
+    await checkPage(view, "instance");
   });
 
-  it("shows who calls whom: proxies, gateways, routes and intentions", async () => {
+  it("shows the topology: proxies, gateways, routes and intentions", async () => {
     const { page } = view;
     await view.goto("dc1/services/api?tab=topology");
     const callers = page.getByRole("list", { name: "Services that call api" });
@@ -103,7 +103,7 @@ describe("services", () => {
     await of(called, "orders").getByText("upstream of its proxy").waitFor();
     await of(called, "postgres").getByText("denied").waitFor();
     await of(called, "api-next").getByText("routed by a config entry").waitFor();
-    await look(view, "topology", { all: true });
+    await checkPage(view, "topology", { all: true });
   });
 
   it("deregisters an instance", async () => {
@@ -126,14 +126,14 @@ describe("nodes", () => {
     await view.goto("dc1/nodes");
     await row("far").getByText("25.02 ms away").waitFor();
     await row("n1").getByText("leader").waitFor();
-    await look(view, "nodes");
+    await checkPage(view, "nodes");
     await row("n1").getByRole("link").click();
     await page.getByText("Agent alive and reachable").waitFor();
-    await look(view, "node");
+    await checkPage(view, "node");
     const tab = (name) => page.getByRole("navigation", { name: "Sections" }).getByRole("link", { name }).click();
     await tab("Round-trip times");
     await row("far").getByText("25.02 ms").waitFor();
-    await look(view, "round-trip-times");
+    await checkPage(view, "round-trip-times");
     await tab("Services");
     await row("web-2").waitFor();
     await tab("Sessions");
@@ -150,10 +150,10 @@ describe("intentions and config", () => {
     await page.getByLabel("Destination").fill("orders");
     await page.getByRole("button", { name: "Save" }).click();
     await row("web → orders").waitFor();
-    await look(view, "intentions");
+    await checkPage(view, "intentions");
     await row("web → orders").getByRole("link").click();
     await page.getByLabel("Action").selectOption("deny");
-    await look(view, "intention");
+    await checkPage(view, "intention");
     await page.getByRole("button", { name: "Save" }).click();
     await row("web → orders").getByText("deny").waitFor();
     await page.getByRole("link", { name: "Check a connection" }).click();
@@ -161,7 +161,7 @@ describe("intentions and config", () => {
     await page.getByLabel("Destination").fill("orders");
     await page.getByRole("button", { name: "Check" }).click();
     await page.getByText("The connection is denied").waitFor();
-    await look(view, "intention-check");
+    await checkPage(view, "intention-check");
     await page.getByRole("link", { name: "Rules" }).click();
     await row("web → orders").getByRole("link").click();
     await page.getByRole("button", { name: "Delete" }).click();
@@ -174,11 +174,11 @@ describe("intentions and config", () => {
     const close = await rejectListeners(agent, "api-proxy", "unknown filter");
     await view.goto("dc1/intentions?tab=proxies");
     await row("api-proxy").getByText("3 rejected").waitFor();
-    await look(view, "proxies");
+    await checkPage(view, "proxies");
     await row("api-proxy").getByRole("link").click();
     await page.getByText("unknown filter").first().waitFor();
     await page.getByRole("region", { name: "Configuration: listener" }).getByText("public_listener").first().waitFor();
-    await look(view, "proxy");
+    await checkPage(view, "proxy");
     close();
   });
 
@@ -187,7 +187,7 @@ describe("intentions and config", () => {
     const entry = (Protocol) => JSON.stringify({ Kind: "service-defaults", Name: "lone", Protocol }, null, 2);
     await view.goto("dc1/config?kind=service-defaults");
     await row("web").waitFor();
-    await look(view, "config");
+    await checkPage(view, "config");
     await page.getByRole("link", { name: "Create" }).click();
     await page.getByLabel("Entry as JSON").fill("{");
     await page.getByText("Not valid JSON").waitFor();
@@ -197,17 +197,17 @@ describe("intentions and config", () => {
     await page.locator(".editor .t-string", { hasText: "tcp" }).waitFor();
     await agent.put("/v1/config", entry("http2"));
     await page.getByLabel("Entry as JSON").fill(entry("grpc"));
-    await look(view, "config-entry");
+    await checkPage(view, "config-entry");
     await page.getByRole("button", { name: "Save" }).click();
     await page.locator("dialog .diff .new", { hasText: "http2" }).waitFor();
     await page.getByRole("button", { name: "Use my version" }).click();
     await page.getByRole("button", { name: "Save" }).click();
     await row("lone").getByRole("link").click();
-    assert.equal((await agent.ask("GET", "/v1/config/service-defaults/lone")).json().Protocol, "grpc");
+    assert.equal((await agent.request("GET", "/v1/config/service-defaults/lone")).json().Protocol, "grpc");
     await page.getByRole("button", { name: "Delete" }).click();
     await page.getByRole("dialog").getByRole("button", { name: "Delete" }).click();
     await page.getByText("The entry was deleted.").waitFor();
-    assert.equal((await agent.ask("GET", "/v1/config/service-defaults/lone")).status, 404);
+    assert.equal((await agent.request("GET", "/v1/config/service-defaults/lone")).status, 404);
   });
 });
 
@@ -222,7 +222,7 @@ describe("cluster", () => {
     await page.getByLabel("Server stabilization time").fill("12s");
     await page.getByRole("button", { name: "Save" }).click();
     await page.getByText("The settings were saved.").waitFor();
-    assert.equal((await agent.ask("GET", "/v1/operator/autopilot/configuration")).json().ServerStabilizationTime, "12s");
+    assert.equal((await agent.request("GET", "/v1/operator/autopilot/configuration")).json().ServerStabilizationTime, "12s");
     await page.getByRole("link", { name: "Gossip keys" }).click();
     await page.getByText("Gossip is not encrypted").waitFor();
     await page.getByRole("link", { name: "Certificates" }).click();
@@ -233,13 +233,13 @@ describe("cluster", () => {
     const { page } = view;
     await view.goto("dc1/cluster?tab=snapshots");
     await page.getByRole("button", { name: "Save a snapshot" }).waitFor();
-    await look(view, "snapshots");
+    await checkPage(view, "snapshots");
     const [download] = await Promise.all([page.waitForEvent("download"), page.getByRole("button", { name: "Save a snapshot" }).click()]);
     await agent.put("/v1/kv/after-the-snapshot", "x");
     await page.locator('input[type="file"]').setInputFiles(await download.path());
     await page.getByRole("dialog").getByRole("button", { name: "Restore" }).click();
     await page.getByText("The snapshot was restored.").waitFor();
-    assert.equal((await agent.ask("GET", "/v1/kv/after-the-snapshot")).status, 404);
+    assert.equal((await agent.request("GET", "/v1/kv/after-the-snapshot")).status, 404);
   });
 });
 
@@ -248,12 +248,12 @@ describe("the page itself", () => {
     const { page } = view;
     await view.goto("dc1/acls");
     if (!acls) await page.getByText("ACLs are disabled").waitFor();
-    await look(view, "access-off");
+    await checkPage(view, "access-off");
     await view.goto("dc1/nowhere");
     await page.getByText("This page does not exist.").waitFor();
     await view.goto("other/services");
     await page.getByText("Choose another datacenter").waitFor();
-    await look(view, "no-datacenter");
+    await checkPage(view, "no-datacenter");
   });
 
   it("runs no script of hostile names, keys, values and outputs", async () => {
@@ -296,7 +296,7 @@ describe("the page itself", () => {
     await phone.close();
   });
 
-  it("says so when the agent goes away, and goes on when it can", async () => {
+  it("reports a lost connection to the agent and recovers", async () => {
     const { page, row } = view;
     await view.goto("dc1/services");
     await row("web").first().waitFor();

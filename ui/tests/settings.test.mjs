@@ -6,7 +6,7 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, it } from "node:test";
-import { Agent, look, openPage, program, startBrowser } from "./agent.mjs";
+import { Agent, checkPage, openPage, program, startBrowser } from "./agent.mjs";
 
 const base = "/console/";
 let agent;
@@ -66,26 +66,26 @@ it("lives below the path of the configuration, under a strict policy", async () 
   assert.equal(page.url(), `${agent.url}${base}dc1/services/web`);
   await page.reload();
   await row("web").waitFor();
-  assert.equal((await agent.ask("GET", "/ui/")).status, 404);
+  assert.equal((await agent.request("GET", "/ui/")).status, 404);
 });
 
-it("draws the figures of Prometheus, which the agent asks", async () => {
+it("draws charts from Prometheus through the agent", async () => {
   const { page } = view;
   await page.getByRole("link", { name: "Metrics" }).click();
   await page.getByRole("img", { name: /^Requests: / }).waitFor();
-  await look(view, "figures");
+  await checkPage(view, "service-metrics");
   const one = asked[0];
   assert.equal(one.url.pathname, "/prom/api/v1/query_range");
   assert.match(one.url.searchParams.get("query"), /local_cluster="web"/);
   assert.equal(one.headers["x-scope"], "shop");
-  await assert.rejects(agent.ask("GET", "/v1/internal/ui/metrics-proxy/api/v1/admin/tsdb/snapshot"), /403/);
+  await assert.rejects(agent.request("GET", "/v1/internal/ui/metrics-proxy/api/v1/admin/tsdb/snapshot"), /403/);
 });
 
 it("shows when the certificate of the agent ends", async () => {
   const { page } = view;
   await view.goto("dc1/cluster?tab=certificates");
   await page.getByText(/\d+ days left/).first().waitFor();
-  await look(view, "certificates");
+  await checkPage(view, "certificates");
 });
 
 it("changes the key of gossip", async () => {
@@ -98,7 +98,7 @@ it("changes the key of gossip", async () => {
   await page.getByRole("button", { name: "Install" }).click();
   const fresh = row(key.slice(0, 6)).filter({ hasText: "LAN" });
   await fresh.waitFor();
-  await look(view, "gossip-keys");
+  await checkPage(view, "gossip-keys");
   const press = async (where, verb) => {
     await where.getByRole("button", { name: verb, exact: true }).click();
     await page.getByRole("dialog").getByRole("button", { name: verb }).click();
@@ -107,7 +107,7 @@ it("changes the key of gossip", async () => {
   await fresh.getByText("in use").waitFor();
   await press(row("BwcHBw").filter({ hasText: "LAN" }), "Remove");
   await row("BwcHBw").first().waitFor({ state: "detached" });
-  const keys = (await agent.ask("GET", "/v1/operator/keyring")).json().flatMap((ring) => Object.keys(ring.Keys));
+  const keys = (await agent.request("GET", "/v1/operator/keyring")).json().flatMap((ring) => Object.keys(ring.Keys));
   assert.deepEqual([...new Set(keys)], [key]);
 });
 

@@ -70,7 +70,7 @@ impl Ui {
             "datacenter": settings.datacenter,
             "acls": settings.acls,
             "dashboards": settings.dashboards,
-            "figures": settings.has_metrics,
+            "metrics": settings.has_metrics,
             "version": model::version::CONCORD_VERSION,
         });
         Self { base: settings.base, settings: page_settings.to_string(), dir: settings.dir }

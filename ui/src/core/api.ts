@@ -21,7 +21,7 @@ export class ApiError extends Error {
   }
 }
 
-export interface Answer<T> {
+export interface ApiResponse<T> {
   data: T;
   index: number;
 }
@@ -38,14 +38,14 @@ export function address(path: string, params: Params = {}): string {
   return parts.length ? `${path}?${parts.join("&")}` : path;
 }
 
-interface Sending {
+interface RequestOptions {
   body?: BodyInit | undefined;
   signal?: AbortSignal | undefined;
   /** Sends the request with this token instead of the current one. */
   secret?: string | undefined;
 }
 
-async function send(method: string, url: string, { body, signal, secret = token() }: Sending = {}): Promise<Response> {
+async function send(method: string, url: string, { body, signal, secret = token() }: RequestOptions = {}): Promise<Response> {
   let response: Response;
   try {
     const init: RequestInit = { method, headers: secret ? { "X-Consul-Token": secret } : {}, cache: "no-store", credentials: "same-origin" };
@@ -68,7 +68,7 @@ function indexOf(response: Response): number {
 }
 
 /** Sends a GET request. Returns the data and its index for a blocking query. */
-export async function get<T>(path: string, params?: Params, signal?: AbortSignal, secret?: string): Promise<Answer<T>> {
+export async function get<T>(path: string, params?: Params, signal?: AbortSignal, secret?: string): Promise<ApiResponse<T>> {
   const response = await send("GET", address(path, params), { signal, secret });
   const text = await response.text();
   return { data: (text ? JSON.parse(text) : null) as T, index: indexOf(response) };

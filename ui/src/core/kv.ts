@@ -1,6 +1,6 @@
 // KV operations over the HTTP API. Every write checks the index, so that concurrent changes are not overwritten.
 
-import { type Answer, ApiError, bytes, get, write } from "./api";
+import { type ApiResponse, ApiError, bytes, get, write } from "./api";
 import { fromBase64 } from "./bytes";
 
 export interface Entry {
@@ -27,7 +27,7 @@ export function kvPath(key: string): string {
 
 export async function read(dc: string, key: string): Promise<Entry | undefined> {
   try {
-    const answer: Answer<Entry[] | null> = await get(kvPath(key), { dc, consistent: true });
+    const answer: ApiResponse<Entry[] | null> = await get(kvPath(key), { dc, consistent: true });
     return answer.data?.[0];
   } catch (error) {
     if (error instanceof ApiError && error.missing) return undefined;

@@ -1,7 +1,7 @@
 // Live data through consecutive blocking queries.
 
 import { useEffect, useState } from "preact/hooks";
-import { type Answer, ApiError, get, type Params } from "./api";
+import { type ApiResponse, ApiError, get, type Params } from "./api";
 import { onToken } from "./token";
 
 export interface Live<T> {
@@ -37,25 +37,25 @@ function pause(time: number, signal: AbortSignal): Promise<void> {
 function seen(signal: AbortSignal): Promise<void> {
   if (!document.hidden || signal.aborted) return Promise.resolve();
   return new Promise((done) => {
-    const look = () => {
+    const onChange = () => {
       if (document.hidden && !signal.aborted) return;
-      document.removeEventListener("visibilitychange", look);
-      signal.removeEventListener("abort", look);
+      document.removeEventListener("visibilitychange", onChange);
+      signal.removeEventListener("abort", onChange);
       done();
     };
-    document.addEventListener("visibilitychange", look);
-    signal.addEventListener("abort", look);
+    document.addEventListener("visibilitychange", onChange);
+    signal.addEventListener("abort", onChange);
   });
 }
 
 /** Waits for a change after `index`. Returns `undefined` if the page is hidden in the meantime. */
-async function change<T>(path: string, params: Params, index: number, signal: AbortSignal): Promise<Answer<T> | undefined> {
+async function change<T>(path: string, params: Params, index: number, signal: AbortSignal): Promise<ApiResponse<T> | undefined> {
   const out = new AbortController();
   const leave = () => document.hidden && out.abort();
   document.addEventListener("visibilitychange", leave);
   waiting++;
   try {
-    return await ask<T>(path, { ...params, index, wait: WAIT }, AbortSignal.any([signal, out.signal]));
+    return await request<T>(path, { ...params, index, wait: WAIT }, AbortSignal.any([signal, out.signal]));
   } catch (error) {
     if (out.signal.aborted) return undefined;
     throw error;
@@ -66,7 +66,7 @@ async function change<T>(path: string, params: Params, index: number, signal: Ab
 }
 
 /** Sends a request. Treats a missing object as a response if a blocking query can wait for it. */
-async function ask<T>(path: string, params: Params, signal: AbortSignal): Promise<Answer<T>> {
+async function request<T>(path: string, params: Params, signal: AbortSignal): Promise<ApiResponse<T>> {
   try {
     return await get<T>(path, params, signal);
   } catch (error) {
@@ -90,7 +90,7 @@ export async function follow<T>(
     await seen(signal);
     try {
       const waits = index > 0 && waiting < WAITING_MAX;
-      const answer = waits ? await change<T>(path, params, index, signal) : await ask<T>(path, params, signal);
+      const answer = waits ? await change<T>(path, params, index, signal) : await request<T>(path, params, signal);
       if (signal.aborted) return;
       if (!answer) continue;
       const blocks = answer.index > 0;
@@ -113,16 +113,16 @@ export async function follow<T>(
 }
 
 /** Changes with the token, so that all data is requested again. */
-function useEra(): number {
-  const [era, setEra] = useState(0);
+function useTokenVersion(): number {
+  const [tokenVersion, setEra] = useState(0);
   useEffect(() => onToken(() => setEra((n) => n + 1)), []);
-  return era;
+  return tokenVersion;
 }
 
 /** Returns the state of an endpoint while the component is mounted. Without a path, no request is sent. */
 export function useLive<T>(path: string | undefined, params: Params = {}, every = 5_000): Live<T> {
   const [live, setLive] = useState<Live<T>>({});
-  const era = useEra();
+  const tokenVersion = useTokenVersion();
   const key = JSON.stringify([path, params]);
   useEffect(() => {
     setLive({});
@@ -130,23 +130,23 @@ export function useLive<T>(path: string | undefined, params: Params = {}, every 
     const stop = new AbortController();
     void follow<T>(path, params, stop.signal, setLive, every);
     return () => stop.abort();
-  }, [key, era]);
+  }, [key, tokenVersion]);
   return live;
 }
 
 /** Returns a single response of an endpoint. It is requested again when `again` changes; the old response is kept until then. */
 export function useOnce<T>(path: string | undefined, params: Params, again: unknown): Live<T> {
   const [live, setLive] = useState<Live<T>>({});
-  const era = useEra();
+  const tokenVersion = useTokenVersion();
   useEffect(() => {
     if (path === undefined) return undefined;
     const stop = new AbortController();
-    ask<T>(path, params, stop.signal).then(
+    request<T>(path, params, stop.signal).then(
       ({ data }) => setLive({ data }),
       (error: unknown) => stop.signal.aborted || setLive({ error }),
     );
     return () => stop.abort();
-  }, [path, JSON.stringify(params), again, era]);
+  }, [path, JSON.stringify(params), again, tokenVersion]);
   return live;
 }
 

@@ -4,7 +4,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { settings } from "./settings";
 
-export interface Place {
+export interface Route {
   datacenter: string;
   /** Decoded path segments after the datacenter. */
   path: string[];
@@ -20,14 +20,14 @@ function decode(text: string): string {
 }
 
 /** Parses a URL. */
-export function place(url: URL): Place {
+export function route(url: URL): Route {
   const rest = url.pathname.startsWith(settings.base) ? url.pathname.slice(settings.base.length) : "";
   const segments = rest.split("/").filter((part) => part !== "");
   const [datacenter, ...path] = segments.map(decode);
   return { datacenter: datacenter ?? settings.datacenter, path, query: url.searchParams };
 }
 
-/** Returns the URL of a place. */
+/** Returns the URL of a route. */
 export function link(datacenter: string, path: string[], query: Record<string, string | undefined> = {}): string {
   const search = new URLSearchParams();
   for (const [name, value] of Object.entries(query)) if (value !== undefined) search.set(name, value);
@@ -63,7 +63,7 @@ export function remember(query: Record<string, string>): void {
 }
 
 /** Returns the current place and follows the browser's navigation. */
-export function usePlace(): Place {
+export function useRoute(): Route {
   const [href, setHref] = useState(location.href);
   useEffect(() => {
     let last = location.href;
@@ -84,7 +84,7 @@ export function usePlace(): Place {
       removeEventListener(MOVED, follow);
     };
   }, []);
-  return place(new URL(href));
+  return route(new URL(href));
 }
 
 interface LinkProps {

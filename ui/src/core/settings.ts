@@ -10,13 +10,13 @@ export interface Settings {
   /** URL templates of dashboards by name, with the variables `{{Service.Name}}`, `{{Service.Namespace}}` and `{{Datacenter}}`. */
   dashboards: Record<string, string>;
   /** The agent has a Prometheus server for service metrics. */
-  figures: boolean;
+  metrics: boolean;
   /** Version of the agent. */
   version: string;
 }
 
 function read(): Settings {
-  const fallback: Settings = { base: "/ui/", datacenter: "dc1", acls: false, dashboards: {}, figures: false, version: "" };
+  const fallback: Settings = { base: "/ui/", datacenter: "dc1", acls: false, dashboards: {}, metrics: false, version: "" };
   const text = document.querySelector<HTMLMetaElement>('meta[name="concord-settings"]')?.content ?? "";
   try {
     return { ...fallback, ...(JSON.parse(text) as Partial<Settings>) };

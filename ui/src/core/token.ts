@@ -3,7 +3,7 @@
 import { keep, kept } from "./storage";
 
 const KEY = "concord:token";
-const ASKED = "concord:sign-in";
+const SIGN_IN_EVENT = "concord:sign-in";
 const listeners = new Set<() => void>();
 
 export function token(): string {
@@ -22,11 +22,11 @@ export function onToken(tell: () => void): () => void {
 }
 
 /** Opens the token dialog from any page. */
-export function askForToken(): void {
-  dispatchEvent(new Event(ASKED));
+export function requestSignIn(): void {
+  dispatchEvent(new Event(SIGN_IN_EVENT));
 }
 
-export function onAsked(open: () => void): () => void {
-  addEventListener(ASKED, open);
-  return () => removeEventListener(ASKED, open);
+export function onSignInRequest(open: () => void): () => void {
+  addEventListener(SIGN_IN_EVENT, open);
+  return () => removeEventListener(SIGN_IN_EVENT, open);
 }

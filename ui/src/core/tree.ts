@@ -1,6 +1,6 @@
 // Keys as a tree: each part of a key that ends with a slash is a folder.
 
-export interface Twig {
+export interface TreeNode {
   name: string;
   level: number;
   isFolder: boolean;
@@ -21,12 +21,12 @@ export function parent(name: string): string {
 }
 
 /** Returns the visible rows of the tree for the open folders. `names` contains the loaded names of each folder; folders come first. */
-export function twigs(names: Map<string, string[]>, open: Set<string>, prefix = "", level = 1): Twig[] {
+export function treeNodes(names: Map<string, string[]>, open: Set<string>, prefix = "", level = 1): TreeNode[] {
   const isLeaf = (name: string) => Number(!name.endsWith("/"));
   const sorted = [...(names.get(prefix) ?? [])].sort((a, b) => isLeaf(a) - isLeaf(b));
   return sorted.slice(0, SHOWN_MAX).flatMap((name) => {
     const isFolder = name.endsWith("/") && name !== prefix;
     const own = { name, level, isFolder };
-    return isFolder && open.has(name) ? [own, ...twigs(names, open, name, level + 1)] : [own];
+    return isFolder && open.has(name) ? [own, ...treeNodes(names, open, name, level + 1)] : [own];
   });
 }

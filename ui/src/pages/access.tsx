@@ -1,12 +1,12 @@
 // Lists of ACL tokens, policies, roles and auth methods.
 
 import { useLive } from "../core/live";
-import { link, Link, type Place } from "../core/router";
+import { link, Link, type Route } from "../core/router";
 import { settings } from "../core/settings";
 import { when } from "../core/time";
-import { Browse, compare } from "../parts/browse";
-import { Row } from "../parts/list";
-import { Empty, Page } from "../parts/tools";
+import { Browse, compare } from "../components/browse";
+import { Row } from "../components/list";
+import { Empty, Page } from "../components/common";
 import { Explain } from "./explain";
 
 export interface Named {
@@ -60,9 +60,9 @@ const SECTIONS = [
   ["explain", "Explain"],
 ] as const;
 
-export function Access({ place }: { place: Place }) {
-  const section = place.path[1] ?? "tokens";
-  const dc = place.datacenter;
+export function Access({ route }: { route: Route }) {
+  const section = route.path[1] ?? "tokens";
+  const dc = route.datacenter;
   if (!settings.acls) {
     return (
       <Page title="Access control">
@@ -95,10 +95,10 @@ export function Access({ place }: { place: Place }) {
           </Link>
         ))}
       </nav>
-      {section === "tokens" && <Tokens place={place} />}
-      {section === "policies" && <Policies place={place} />}
-      {section === "roles" && <Roles place={place} />}
-      {section === "methods" && <Methods place={place} />}
+      {section === "tokens" && <Tokens route={route} />}
+      {section === "policies" && <Policies route={route} />}
+      {section === "roles" && <Roles route={route} />}
+      {section === "methods" && <Methods route={route} />}
       {section === "explain" && <Explain />}
     </Page>
   );
@@ -118,8 +118,8 @@ function granted(of: Token | Role): string {
   return [...names(of.Policies), ...("Roles" in of ? names(of.Roles) : []), ...services, ...nodes].join(", ");
 }
 
-function Tokens({ place }: { place: Place }) {
-  const live = useLive<Token[]>("/v1/acl/tokens", { dc: place.datacenter });
+function Tokens({ route }: { route: Route }) {
+  const live = useLive<Token[]>("/v1/acl/tokens", { dc: route.datacenter });
   const title = (t: Token) => t.Description || t.AccessorID;
   return (
     <Browse
@@ -148,7 +148,7 @@ function Tokens({ place }: { place: Place }) {
       empty={<p>There are no tokens.</p>}
       row={(t) => (
         <Row
-          href={link(place.datacenter, ["acls", "tokens", t.AccessorID])}
+          href={link(route.datacenter, ["acls", "tokens", t.AccessorID])}
           title={title(t)}
           badges={t.Local && <span class="tag">local</span>}
           detail={granted(t) || "no permissions"}
@@ -160,8 +160,8 @@ function Tokens({ place }: { place: Place }) {
   );
 }
 
-function Policies({ place }: { place: Place }) {
-  const live = useLive<Policy[]>("/v1/acl/policies", { dc: place.datacenter });
+function Policies({ route }: { route: Route }) {
+  const live = useLive<Policy[]>("/v1/acl/policies", { dc: route.datacenter });
   return (
     <Browse
       nouns="policies"
@@ -170,13 +170,13 @@ function Policies({ place }: { place: Place }) {
       texts={(p) => [p.Name, p.Description, p.ID]}
       orders={NAME_ORDERS}
       empty={<p>There are no policies.</p>}
-      row={(p) => <Row href={link(place.datacenter, ["acls", "policies", p.ID])} title={p.Name} detail={p.Description || undefined} />}
+      row={(p) => <Row href={link(route.datacenter, ["acls", "policies", p.ID])} title={p.Name} detail={p.Description || undefined} />}
     />
   );
 }
 
-function Roles({ place }: { place: Place }) {
-  const live = useLive<Role[]>("/v1/acl/roles", { dc: place.datacenter });
+function Roles({ route }: { route: Route }) {
+  const live = useLive<Role[]>("/v1/acl/roles", { dc: route.datacenter });
   return (
     <Browse
       nouns="roles"
@@ -185,13 +185,13 @@ function Roles({ place }: { place: Place }) {
       texts={(r) => [r.Name, r.Description, r.ID, granted(r)]}
       orders={NAME_ORDERS}
       empty={<p>There are no roles. A role gives several tokens the same policies.</p>}
-      row={(r) => <Row href={link(place.datacenter, ["acls", "roles", r.ID])} title={r.Name} detail={granted(r) || r.Description || undefined} />}
+      row={(r) => <Row href={link(route.datacenter, ["acls", "roles", r.ID])} title={r.Name} detail={granted(r) || r.Description || undefined} />}
     />
   );
 }
 
-function Methods({ place }: { place: Place }) {
-  const live = useLive<Method[]>("/v1/acl/auth-methods", { dc: place.datacenter });
+function Methods({ route }: { route: Route }) {
+  const live = useLive<Method[]>("/v1/acl/auth-methods", { dc: route.datacenter });
   return (
     <Browse
       nouns="auth methods"

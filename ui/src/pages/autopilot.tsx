@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 import { ApiError, write } from "../core/api";
 import { useOnce } from "../core/live";
-import { Act, Card, TextField } from "../parts/tools";
+import { ActionButton, Card, TextField } from "../components/common";
 
 interface Config {
   CleanupDeadServers: boolean;
@@ -48,9 +48,9 @@ function Form({ dc, found, onSaved }: { dc: string; found: Config; onSaved: () =
           <TextField label="Min quorum" hint="Minimum number of servers to keep; 0 disables the limit." value={String(value.MinQuorum)} onInput={(text) => set({ MinQuorum: Number(text) })} />
         </div>
         <div class="actions">
-          <Act disabled={value === found} run={save} done="The settings were saved.">
+          <ActionButton disabled={value === found} run={save} done="The settings were saved.">
             Save
-          </Act>
+          </ActionButton>
         </div>
       </form>
     </Card>

@@ -1,12 +1,12 @@
 // Expiration times of the service mesh's certificates and the agent's own certificate.
 
 import { mapped, useLive } from "../core/live";
-import type { Place } from "../core/router";
+import type { Route } from "../core/router";
 import { span, when } from "../core/time";
-import { Browse, compare } from "../parts/browse";
-import { Row } from "../parts/list";
-import { Health, type Status } from "../parts/status";
-import { Card, Facts } from "../parts/tools";
+import { Browse, compare } from "../components/browse";
+import { Row } from "../components/list";
+import { Health, type Status } from "../components/status";
+import { Card, Facts } from "../components/common";
 
 interface Root {
   ID: string;
@@ -23,11 +23,11 @@ interface Metrics {
 const EVERY = 60_000;
 const GAUGE = "agent.tls.cert.expiry";
 /** Remaining lifetime below which a certificate should be renewed. */
-const SOON = 30 * 86_400_000;
+const RENEW_BEFORE = 30 * 86_400_000;
 
 function left(milliseconds: number): [Status, string] {
   if (milliseconds <= 0) return ["critical", "expired"];
-  return [milliseconds < SOON ? "warning" : "passing", `${span(milliseconds)} left`];
+  return [milliseconds < RENEW_BEFORE ? "warning" : "passing", `${span(milliseconds)} left`];
 }
 
 function Left({ time }: { time: number }) {
@@ -35,8 +35,8 @@ function Left({ time }: { time: number }) {
   return <Health status={status} text={text} />;
 }
 
-export function Certificates({ place }: { place: Place }) {
-  const live = useLive<{ Roots: Root[] | null; TrustDomain: string }>("/v1/connect/ca/roots", { dc: place.datacenter });
+export function Certificates({ route }: { route: Route }) {
+  const live = useLive<{ Roots: Root[] | null; TrustDomain: string }>("/v1/connect/ca/roots", { dc: route.datacenter });
   const metrics = useLive<Metrics>("/v1/agent/metrics", {}, EVERY);
   const own = metrics.data?.Gauges.find((gauge) => gauge.Name.endsWith(GAUGE))?.Value;
   return (

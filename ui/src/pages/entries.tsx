@@ -3,13 +3,13 @@
 import { useState } from "preact/hooks";
 import { ApiError, get, segment, write } from "../core/api";
 import { useLive } from "../core/live";
-import { go, guardLeaving, link, Link, type Place } from "../core/router";
-import { Browse, compare } from "../parts/browse";
-import { Editor } from "../parts/code";
-import { Row } from "../parts/list";
-import { say } from "../parts/notes";
-import { Remove } from "../parts/remove";
-import { Act, Await, Field, Page, Select } from "../parts/tools";
+import { go, guardLeaving, link, Link, type Route } from "../core/router";
+import { Browse, compare } from "../components/browse";
+import { Editor } from "../components/code";
+import { Row } from "../components/list";
+import { notify } from "../components/notifications";
+import { Remove } from "../components/remove";
+import { ActionButton, Await, Field, Page, Select } from "../components/common";
 import { Conflict } from "./conflict";
 import { useGuard } from "./key";
 
@@ -32,9 +32,9 @@ const KINDS: Record<string, [about: string, start: object]> = {
 };
 const CHOICES = Object.keys(KINDS).map((value) => ({ value, text: value }));
 
-export function Entries({ place }: { place: Place }) {
-  const dc = place.datacenter;
-  const kind = place.query.get("kind") ?? "service-defaults";
+export function Entries({ route }: { route: Route }) {
+  const dc = route.datacenter;
+  const kind = route.query.get("kind") ?? "service-defaults";
   const live = useLive<ConfigEntry[]>(`/v1/config/${segment(kind)}`, { dc });
   const create = (
     <Link class="button primary" href={link(dc, ["config", kind], { new: "" })}>
@@ -70,13 +70,13 @@ export function Entries({ place }: { place: Place }) {
   );
 }
 
-export function EntryPage({ place, kind, name }: { place: Place; kind: string; name: string | undefined }) {
-  const live = useLive<ConfigEntry>(name === undefined ? undefined : `/v1/config/${segment(kind)}/${segment(name)}`, { dc: place.datacenter });
+export function EntryPage({ route, kind, name }: { route: Route; kind: string; name: string | undefined }) {
+  const live = useLive<ConfigEntry>(name === undefined ? undefined : `/v1/config/${segment(kind)}/${segment(name)}`, { dc: route.datacenter });
   const start = { Kind: kind, Name: "", ...KINDS[kind]?.[1] };
   return (
-    <Page title={name ?? `New ${kind}`} crumbs={[["Config entries", link(place.datacenter, ["config"], { kind })]]} about={KINDS[kind]?.[0]}>
+    <Page title={name ?? `New ${kind}`} crumbs={[["Config entries", link(route.datacenter, ["config"], { kind })]]} about={KINDS[kind]?.[0]}>
       <Await live={name === undefined ? { data: start } : live}>
-        {(found) => <Form key={name} place={place} found={found} isNew={name === undefined} />}
+        {(found) => <Form key={name} route={route} found={found} isNew={name === undefined} />}
       </Await>
     </Page>
   );
@@ -87,8 +87,8 @@ function textOf({ CreateIndex: _, ModifyIndex: __, ...content }: ConfigEntry): s
   return JSON.stringify(content, null, 2);
 }
 
-function Form({ place, found, isNew }: { place: Place; found: ConfigEntry; isNew: boolean }) {
-  const dc = place.datacenter;
+function Form({ route, found, isNew }: { route: Route; found: ConfigEntry; isNew: boolean }) {
+  const dc = route.datacenter;
   const [base, setBase] = useState({ text: textOf(found), index: found.ModifyIndex ?? 0 });
   const [text, setText] = useState(base.text);
   const [theirs, setTheirs] = useState<ConfigEntry | null | undefined>();
@@ -110,16 +110,16 @@ function Form({ place, found, isNew }: { place: Place; found: ConfigEntry; isNew
       return;
     }
     guardLeaving(undefined);
-    say("The entry was saved.");
+    notify("The entry was saved.");
     go(link(dc, ["config"], { kind: found.Kind }));
   };
   return (
     <form onSubmit={(event) => event.preventDefault()}>
       <Field label="Entry as JSON">{(id) => <Editor id={id} value={text} language="json" onInput={setText} rows={16} />}</Field>
       <div class="actions">
-        <Act kind="primary" run={save}>
+        <ActionButton kind="primary" run={save}>
           Save
-        </Act>
+        </ActionButton>
         {!isNew && (
           <Remove
             verb="Delete"

@@ -2,11 +2,11 @@
 
 import { useState } from "preact/hooks";
 import { get } from "../core/api";
-import { Code } from "../parts/code";
-import { Health } from "../parts/status";
-import { Act, Card, Facts, Select, TextField } from "../parts/tools";
+import { Code } from "../components/code";
+import { Health } from "../components/status";
+import { ActionButton, Card, Facts, Select, TextField } from "../components/common";
 
-interface Answer {
+interface ApiResponse {
   Allowed: boolean;
   Rule: string | null;
   Policy: string | null;
@@ -22,10 +22,10 @@ export function Explain({ secret }: { secret?: string }) {
   const [resource, setResource] = useState("key");
   const [access, setAccess] = useState("read");
   const [name, setName] = useState("");
-  const [answer, setAnswer] = useState<Answer | undefined>();
+  const [answer, setAnswer] = useState<ApiResponse | undefined>();
   const hasName = NAMED.includes(resource);
-  const ask = async () => {
-    const { data } = await get<Answer>("/v1/acl/explain", { resource, access, name: hasName ? name : "" }, undefined, secret);
+  const request = async () => {
+    const { data } = await get<ApiResponse>("/v1/acl/explain", { resource, access, name: hasName ? name : "" }, undefined, secret);
     setAnswer(data);
   };
   return (
@@ -34,9 +34,9 @@ export function Explain({ secret }: { secret?: string }) {
         <Select label="Access" value={access} choices={LEVELS} onChange={setAccess} />
         <Select label="Resource" value={resource} choices={RESOURCES} onChange={setResource} />
         {hasName && <TextField label={`Name of the ${resource}`} value={name} onInput={setName} />}
-        <Act kind="primary" run={ask}>
+        <ActionButton kind="primary" run={request}>
           Explain
-        </Act>
+        </ActionButton>
       </div>
       {answer && (
         <div role="region" aria-label="Explanation">

@@ -5,17 +5,17 @@ import { ApiError } from "../core/api";
 import { asText, fromBase64, size } from "../core/bytes";
 import { type Entry, kvPath, putIf } from "../core/kv";
 import { useOnce } from "../core/live";
-import type { Place } from "../core/router";
+import type { Route } from "../core/router";
 import { when } from "../core/time";
-import { Act, Card } from "../parts/tools";
+import { ActionButton, Card } from "../components/common";
 import { Changes } from "./conflict";
 
 interface Version extends Entry {
   Deleted?: boolean;
 }
 
-export function History({ place, name, now }: { place: Place; name: string; now: Entry | undefined }) {
-  const live = useOnce<Version[]>(kvPath(name), { dc: place.datacenter, history: true }, now?.ModifyIndex);
+export function History({ route, name, now }: { route: Route; name: string; now: Entry | undefined }) {
+  const live = useOnce<Version[]>(kvPath(name), { dc: route.datacenter, history: true }, now?.ModifyIndex);
   const past = (live.data ?? []).filter((version) => version.ModifyIndex !== now?.ModifyIndex);
   return (
     <Card title="Past versions">
@@ -27,7 +27,7 @@ export function History({ place, name, now }: { place: Place; name: string; now:
       {past.length > 0 && (
         <ul class="rows">
           {past.map((version) => (
-            <Past key={version.ModifyIndex} place={place} name={name} now={now} version={version} />
+            <Past key={version.ModifyIndex} route={route} name={name} now={now} version={version} />
           ))}
         </ul>
       )}
@@ -35,13 +35,13 @@ export function History({ place, name, now }: { place: Place; name: string; now:
   );
 }
 
-function Past({ place, name, now, version }: { place: Place; name: string; now: Entry | undefined; version: Version }) {
+function Past({ route, name, now, version }: { route: Route; name: string; now: Entry | undefined; version: Version }) {
   const [open, setOpen] = useState(false);
   const data = fromBase64(version.Value);
   const text = asText(data);
   const current = now ? asText(fromBase64(now.Value)) : "";
-  const bringBack = async () => {
-    const done = await putIf(place.datacenter, name, data, version.Flags, now?.ModifyIndex ?? 0);
+  const restoreVersion = async () => {
+    const done = await putIf(route.datacenter, name, data, version.Flags, now?.ModifyIndex ?? 0);
     if (!done) throw new ApiError(409, "The key was changed in the meantime. Review it before you try again.");
   };
   return (
@@ -56,9 +56,9 @@ function Past({ place, name, now, version }: { place: Place; name: string; now: 
                 {open ? "Hide" : now ? "Compare with current" : "Show"}
               </button>
             )}
-            <Act run={bringBack} done="The version was restored.">
+            <ActionButton run={restoreVersion} done="The version was restored.">
               Restore
-            </Act>
+            </ActionButton>
           </span>
         )}
       </div>

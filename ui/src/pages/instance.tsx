@@ -2,22 +2,22 @@
 
 import { segment, write } from "../core/api";
 import { mapped, useLive } from "../core/live";
-import { go, link, Link, type Place } from "../core/router";
-import { Checks } from "../parts/checks";
-import { Remove } from "../parts/remove";
-import { Health, worst } from "../parts/status";
-import { Await, Card, Empty, Facts, Meta, Page, Tags } from "../parts/tools";
+import { go, link, Link, type Route } from "../core/router";
+import { Checks } from "../components/checks";
+import { Remove } from "../components/remove";
+import { Health, worst } from "../components/status";
+import { Await, Card, Empty, Facts, Meta, Page, Tags } from "../components/common";
 import { type Instance, reach } from "./instances";
 
 interface Props {
-  place: Place;
+  route: Route;
   name: string;
   node: string;
   id: string;
 }
 
-export function InstancePage({ place, name, node, id }: Props) {
-  const dc = place.datacenter;
+export function InstancePage({ route, name, node, id }: Props) {
+  const dc = route.datacenter;
   const all = useLive<Instance[]>(`/v1/health/service/${segment(name)}`, { dc });
   const live = mapped(all, (instances) => instances.find((i) => i.Node.Node === node && i.Service.ID === id) ?? null);
   const here = live.data;
@@ -45,15 +45,15 @@ export function InstancePage({ place, name, node, id }: Props) {
       }
     >
       <Await live={live} gone={<Empty>This instance is no longer registered.</Empty>}>
-        {(instance) => instance && <Details place={place} here={instance} />}
+        {(instance) => instance && <Details route={route} here={instance} />}
       </Await>
     </Page>
   );
 }
 
-function Details({ place, here }: { place: Place; here: Instance }) {
+function Details({ route, here }: { route: Route; here: Instance }) {
   const { Service, Node } = here;
-  const dc = place.datacenter;
+  const dc = route.datacenter;
   const tagged = Object.entries(Service.TaggedAddresses ?? {}).map(([tag, at]): [string, string] => [tag, `${at.Address}:${at.Port}`]);
   const upstreams = Service.Proxy?.Upstreams ?? [];
   return (

@@ -1,7 +1,7 @@
 // Types of service instances in the API.
 
 import type { Upstream } from "../core/topology";
-import type { Check } from "../parts/checks";
+import type { Check } from "../components/checks";
 
 export interface Instance {
   Node: {

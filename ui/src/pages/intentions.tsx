@@ -3,15 +3,15 @@
 import { useState } from "preact/hooks";
 import { get, write } from "../core/api";
 import { useLive } from "../core/live";
-import { go, link, Link, type Place } from "../core/router";
+import { go, link, Link, type Route } from "../core/router";
 import type { Rule } from "../core/topology";
-import { Browse, compare } from "../parts/browse";
-import { Row } from "../parts/list";
-import { say } from "../parts/notes";
-import { Remove } from "../parts/remove";
-import { Chip } from "../parts/status";
-import { Tabs } from "../parts/tabs";
-import { Act, Await, Page, Select, TextField } from "../parts/tools";
+import { Browse, compare } from "../components/browse";
+import { Row } from "../components/list";
+import { notify } from "../components/notifications";
+import { Remove } from "../components/remove";
+import { Chip } from "../components/status";
+import { Tabs } from "../components/tabs";
+import { ActionButton, Await, Page, Select, TextField } from "../components/common";
 import { Proxies } from "./proxies";
 
 interface Intention extends Rule {
@@ -29,31 +29,31 @@ const ACTIONS = [
   { value: "deny", text: "Deny" },
 ];
 
-export function Intentions({ place }: { place: Place }) {
+export function Intentions({ route }: { route: Route }) {
   return (
     <Page
       title="Intentions"
       about="Rules for connections between services of the mesh. The most specific matching rule applies."
       actions={
-        <Link class="button primary" href={link(place.datacenter, ["intentions", "new"])}>
+        <Link class="button primary" href={link(route.datacenter, ["intentions", "new"])}>
           Create
         </Link>
       }
     >
       <Tabs
-        place={place}
+        route={route}
         tabs={[
-          { name: "rules", title: "Rules", show: () => <Rules place={place} /> },
-          { name: "check", title: "Check a connection", show: () => <Check place={place} /> },
-          { name: "proxies", title: "Proxies", show: () => <Proxies place={place} /> },
+          { name: "rules", title: "Rules", show: () => <Rules route={route} /> },
+          { name: "check", title: "Check a connection", show: () => <Check route={route} /> },
+          { name: "proxies", title: "Proxies", show: () => <Proxies route={route} /> },
         ]}
       />
     </Page>
   );
 }
 
-function Rules({ place }: { place: Place }) {
-  const dc = place.datacenter;
+function Rules({ route }: { route: Route }) {
+  const dc = route.datacenter;
   const live = useLive<Intention[]>("/v1/connect/intentions", { dc });
   const byNames = (a: Intention, b: Intention) => compare(a.DestinationName, b.DestinationName) || compare(a.SourceName, b.SourceName);
   return (
@@ -89,12 +89,12 @@ function Rules({ place }: { place: Place }) {
   );
 }
 
-function Check({ place }: { place: Place }) {
+function Check({ route }: { route: Route }) {
   const [source, setSource] = useState("");
   const [destination, setDestination] = useState("");
   const [allowed, setAllowed] = useState<boolean | undefined>();
-  const ask = async () => {
-    const { data } = await get<{ Allowed: boolean }>("/v1/connect/intentions/check", { dc: place.datacenter, source, destination });
+  const request = async () => {
+    const { data } = await get<{ Allowed: boolean }>("/v1/connect/intentions/check", { dc: route.datacenter, source, destination });
     setAllowed(data.Allowed);
   };
   const change = (set: (value: string) => void) => (value: string) => {
@@ -106,9 +106,9 @@ function Check({ place }: { place: Place }) {
       <TextField label="Source" hint="The service that opens the connection." value={source} onInput={change(setSource)} />
       <TextField label="Destination" hint="The service that accepts the connection." value={destination} onInput={change(setDestination)} />
       <div class="actions">
-        <Act kind="primary" disabled={!source || !destination} run={ask}>
+        <ActionButton kind="primary" disabled={!source || !destination} run={request}>
           Check
-        </Act>
+        </ActionButton>
         {allowed !== undefined && (
           <span role="status">
             <Chip status={allowed ? "passing" : "critical"}>{allowed ? "The connection is allowed" : "The connection is denied"}</Chip>
@@ -119,23 +119,23 @@ function Check({ place }: { place: Place }) {
   );
 }
 
-export function IntentionPage({ place, source, destination }: { place: Place; source: string; destination: string | undefined }) {
+export function IntentionPage({ route, source, destination }: { route: Route; source: string; destination: string | undefined }) {
   const isNew = destination === undefined;
-  const live = useLive<Intention>(isNew ? undefined : EXACT, { dc: place.datacenter, source, destination });
-  const empty: Intention = { SourceName: "", DestinationName: place.query.get("to") ?? "", Action: "allow", Description: "", Precedence: 0 };
+  const live = useLive<Intention>(isNew ? undefined : EXACT, { dc: route.datacenter, source, destination });
+  const empty: Intention = { SourceName: "", DestinationName: route.query.get("to") ?? "", Action: "allow", Description: "", Precedence: 0 };
   const known = live.data;
   return (
     <Page
       title={isNew ? "New intention" : known ? `${known.SourceName} → ${known.DestinationName}` : "Intention"}
-      crumbs={[["Intentions", link(place.datacenter, ["intentions"])]]}
+      crumbs={[["Intentions", link(route.datacenter, ["intentions"])]]}
     >
-      <Await live={isNew ? { data: empty } : live}>{(found) => <Form place={place} found={found} isNew={isNew} />}</Await>
+      <Await live={isNew ? { data: empty } : live}>{(found) => <Form route={route} found={found} isNew={isNew} />}</Await>
     </Page>
   );
 }
 
-function Form({ place, found, isNew }: { place: Place; found: Intention; isNew: boolean }) {
-  const dc = place.datacenter;
+function Form({ route, found, isNew }: { route: Route; found: Intention; isNew: boolean }) {
+  const dc = route.datacenter;
   const [value, setValue] = useState(found);
   const set = (change: Partial<Intention>) => setValue({ ...value, ...change });
   const save = async () => {
@@ -144,7 +144,7 @@ function Form({ place, found, isNew }: { place: Place; found: Intention; isNew: 
     await write("PUT", EXACT, ends(value), { ...rule, Description: value.Description ?? "" });
     const isMoved = value.SourceName !== found.SourceName || value.DestinationName !== found.DestinationName;
     if (!isNew && isMoved) await write("DELETE", EXACT, ends(found));
-    say("The intention was saved.");
+    notify("The intention was saved.");
     go(link(dc, ["intentions"]));
   };
   return (
@@ -160,9 +160,9 @@ function Form({ place, found, isNew }: { place: Place; found: Intention; isNew: 
       </div>
       <TextField label="Description" value={value.Description ?? ""} onInput={(Description) => set({ Description })} />
       <div class="actions">
-        <Act kind="primary" run={save}>
+        <ActionButton kind="primary" run={save}>
           Save
-        </Act>
+        </ActionButton>
         {!isNew && (
           <Remove
             verb="Delete"

@@ -6,12 +6,12 @@ import { asHex, asText, download, fromBase64, fromText, size } from "../core/byt
 import { guess, LARGEST, type Language } from "../core/highlight";
 import { type Entry, kvPath, putIf, read, release, removeIf } from "../core/kv";
 import { useLive } from "../core/live";
-import { go, guardLeaving, link, Link, type Place } from "../core/router";
+import { go, guardLeaving, link, Link, type Route } from "../core/router";
 import { when } from "../core/time";
-import { Code, Editor } from "../parts/code";
-import { say, sayWithUndo } from "../parts/notes";
-import { Remove } from "../parts/remove";
-import { Act, Await, Card, Empty, Facts, Field, Page, Problem, Select, TextField } from "../parts/tools";
+import { Code, Editor } from "../components/code";
+import { notify, notifyWithUndo } from "../components/notifications";
+import { Remove } from "../components/remove";
+import { ActionButton, Await, Card, Empty, Facts, Field, Page, Problem, Select, TextField } from "../components/common";
 import { Conflict } from "./conflict";
 import { History } from "./history";
 import { way } from "./kv";
@@ -35,8 +35,8 @@ function pathOf(name: string): { path?: string; error?: unknown } {
   }
 }
 
-export function KeyPage({ place, name }: { place: Place; name: string }) {
-  const dc = place.datacenter;
+export function KeyPage({ route, name }: { route: Route; name: string }) {
+  const dc = route.datacenter;
   const [edits, setEdits] = useState<Entry | undefined>();
   const { path, error } = pathOf(name);
   const live = useLive<Entry[]>(path, { dc, times: true });
@@ -48,12 +48,12 @@ export function KeyPage({ place, name }: { place: Place; name: string }) {
     const back = async () => {
       if (!(await putIf(dc, name, fromBase64(entry.Value), entry.Flags, 0))) throw new ApiError(409, `The key ${name} was created again in the meantime and was not changed.`);
     };
-    sayWithUndo(`${name} was deleted.`, back, `${name} was restored.`);
+    notifyWithUndo(`${name} was deleted.`, back, `${name} was restored.`);
   };
   return (
     <Page
       title={name.slice(parentOf(name).length) || name}
-      crumbs={way(place, name)}
+      crumbs={way(route, name)}
       actions={
         entry &&
         !edits && (
@@ -61,50 +61,50 @@ export function KeyPage({ place, name }: { place: Place; name: string }) {
             <button type="button" class="primary" disabled={asText(fromBase64(entry.Value)) === undefined} onClick={() => setEdits(entry)}>
               Edit
             </button>
-            <Act run={async () => download(name.split("/").pop() || "value", new Blob([fromBase64(entry.Value) as Uint8Array<ArrayBuffer>]))}>
+            <ActionButton run={async () => download(name.split("/").pop() || "value", new Blob([fromBase64(entry.Value) as Uint8Array<ArrayBuffer>]))}>
               Download
-            </Act>
+            </ActionButton>
             <Remove verb="Delete" question={`This deletes ${name}, unless it was changed in the meantime.`} run={remove} />
           </>
         )
       }
     >
       {error !== undefined && <Problem error={error} />}
-      {edits && <Edit place={place} entry={edits} onDone={() => setEdits(undefined)} />}
+      {edits && <Edit route={route} entry={edits} onDone={() => setEdits(undefined)} />}
       {!edits && error === undefined && (
         <Await
           live={live}
           gone={
             <>
               <Empty>The key {name} does not exist. It may have been deleted.</Empty>
-              <History place={place} name={name} now={undefined} />
+              <History route={route} name={name} now={undefined} />
             </>
           }
         >
-          {([found]) => found && <View place={place} entry={found} />}
+          {([found]) => found && <View route={route} entry={found} />}
         </Await>
       )}
     </Page>
   );
 }
 
-function Lock({ place, entry }: { place: Place; entry: Entry }) {
+function Lock({ route, entry }: { route: Route; entry: Entry }) {
   return (
     <div class="banner">
       <span>
-        Locked by session <Link href={link(place.datacenter, ["sessions"], { q: entry.Session })}>{entry.Session}</Link>
+        Locked by session <Link href={link(route.datacenter, ["sessions"], { q: entry.Session })}>{entry.Session}</Link>
       </span>
       <Remove
         verb="Release"
         question={`This releases the lock on ${entry.Key} and keeps the value. The holder is not notified and may continue as if it held the lock.`}
-        run={() => release(place.datacenter, entry)}
+        run={() => release(route.datacenter, entry)}
         done="The lock was released."
       />
     </div>
   );
 }
 
-function View({ place, entry }: { place: Place; entry: Entry }) {
+function View({ route, entry }: { route: Route; entry: Entry }) {
   const data = fromBase64(entry.Value);
   const text = asText(data);
   const guessed = text === undefined ? "text" : guess(text, entry.Key);
@@ -113,7 +113,7 @@ function View({ place, entry }: { place: Place; entry: Entry }) {
   const long = text !== undefined && text.length > LARGEST && !whole;
   return (
     <>
-      {entry.Session && <Lock place={place} entry={entry} />}
+      {entry.Session && <Lock route={route} entry={entry} />}
       <Card
         title="Value"
         actions={
@@ -145,7 +145,7 @@ function View({ place, entry }: { place: Place; entry: Entry }) {
           ]}
         />
       </Card>
-      <History place={place} name={entry.Key} now={entry} />
+      <History route={route} name={entry.Key} now={entry} />
     </>
   );
 }
@@ -164,8 +164,8 @@ export function useGuard(changed: boolean): void {
   }, [changed]);
 }
 
-function Edit({ place, entry, onDone }: { place: Place; entry: Entry; onDone: () => void }) {
-  const dc = place.datacenter;
+function Edit({ route, entry, onDone }: { route: Route; entry: Entry; onDone: () => void }) {
+  const dc = route.datacenter;
   const before = asText(fromBase64(entry.Value)) ?? "";
   const [base, setBase] = useState({ text: before, index: entry.ModifyIndex });
   const [text, setText] = useState(before);
@@ -185,7 +185,7 @@ function Edit({ place, entry, onDone }: { place: Place; entry: Entry; onDone: ()
         throw new ApiError(409, "The key was changed again in the meantime, so the change was not undone.");
       }
     };
-    sayWithUndo("Saved.", back, "The previous value was restored.");
+    notifyWithUndo("Saved.", back, "The previous value was restored.");
     onDone();
   };
   const settle = (merged: string, over: string | null) => {
@@ -201,9 +201,9 @@ function Edit({ place, entry, onDone }: { place: Place; entry: Entry; onDone: ()
       <Field label="Value">{(id) => <Editor id={id} value={text} language={language} onInput={setText} rows={16} />}</Field>
       <TextField label="Flags" hint="An application-defined number." value={flags} onInput={setFlags} />
       <div class="actions">
-        <Act kind="primary" run={save}>
+        <ActionButton kind="primary" run={save}>
           Save
-        </Act>
+        </ActionButton>
         <button type="button" onClick={onDone}>
           Cancel
         </button>
@@ -222,8 +222,8 @@ function Edit({ place, entry, onDone }: { place: Place; entry: Entry; onDone: ()
   );
 }
 
-export function NewKey({ place, prefix }: { place: Place; prefix: string }) {
-  const dc = place.datacenter;
+export function NewKey({ route, prefix }: { route: Route; prefix: string }) {
+  const dc = route.datacenter;
   const [name, setName] = useState(prefix);
   const [text, setText] = useState("");
   const isFolder = name.endsWith("/");
@@ -233,18 +233,18 @@ export function NewKey({ place, prefix }: { place: Place; prefix: string }) {
     const created = await putIf(dc, name, fromText(isFolder ? "" : text), 0, 0);
     if (!created) throw new ApiError(409, `The key ${name} already exists. Open it to edit it.`);
     guardLeaving(undefined);
-    say(`${name} was created.`);
+    notify(`${name} was created.`);
     go(link(dc, ["kv"], isFolder ? { prefix: name } : { key: name }));
   };
   return (
-    <Page title="New key" crumbs={way(place, `${prefix}x`)}>
+    <Page title="New key" crumbs={way(route, `${prefix}x`)}>
       <form onSubmit={(event) => event.preventDefault()}>
         <TextField label="Key" hint="Slashes create folders. A name that ends with / creates an empty folder." value={name} onInput={setName} />
         {!isFolder && <Field label="Value">{(id) => <Editor id={id} value={text} language={guess(text, name)} onInput={setText} rows={12} />}</Field>}
         <div class="actions">
-          <Act kind="primary" run={create}>
+          <ActionButton kind="primary" run={create}>
             Create
-          </Act>
+          </ActionButton>
           <Link class="button" href={link(dc, ["kv"], { prefix })}>
             Cancel
           </Link>

@@ -4,10 +4,10 @@ import { useState } from "preact/hooks";
 import { messageOf, write } from "../core/api";
 import { toBase64 } from "../core/bytes";
 import { mapped, useLive } from "../core/live";
-import { Browse, compare } from "../parts/browse";
-import { Row } from "../parts/list";
-import { Remove } from "../parts/remove";
-import { Act, Card, Empty, TextField } from "../parts/tools";
+import { Browse, compare } from "../components/browse";
+import { Row } from "../components/list";
+import { Remove } from "../components/remove";
+import { ActionButton, Card, Empty, TextField } from "../components/common";
 
 interface Ring {
   WAN: boolean;
@@ -103,9 +103,9 @@ function NewKey({ install }: { install: (key: string) => Promise<void> }) {
         <button type="button" onClick={() => setKey(toBase64(crypto.getRandomValues(new Uint8Array(KEY_BYTES))))}>
           Generate
         </button>
-        <Act kind="primary" disabled={key === ""} run={() => install(key)} done="The key was installed on all agents.">
+        <ActionButton kind="primary" disabled={key === ""} run={() => install(key)} done="The key was installed on all agents.">
           Install
-        </Act>
+        </ActionButton>
       </div>
     </Card>
   );

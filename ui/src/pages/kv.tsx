@@ -5,40 +5,40 @@ import { messageOf } from "../core/api";
 import { download } from "../core/bytes";
 import { exportTree, importAll, kvPath, parseExport, removeTree } from "../core/kv";
 import { useLive } from "../core/live";
-import { go, link, Link, type Place } from "../core/router";
-import { Browse, compare } from "../parts/browse";
-import { Icon } from "../parts/icons";
-import { Row } from "../parts/list";
-import { say } from "../parts/notes";
-import { Remove } from "../parts/remove";
-import { Tree } from "../parts/tree";
-import { Act, Page, Problem } from "../parts/tools";
+import { go, link, Link, type Route } from "../core/router";
+import { Browse, compare } from "../components/browse";
+import { Icon } from "../components/icons";
+import { Row } from "../components/list";
+import { notify } from "../components/notifications";
+import { Remove } from "../components/remove";
+import { Tree } from "../components/tree";
+import { ActionButton, Page, Problem } from "../components/common";
 import { KeyPage, NewKey } from "./key";
 
-export function Kv({ place }: { place: Place }) {
-  const key = place.query.get("key");
-  const prefix = place.query.get("prefix") ?? "";
-  const isNew = place.query.has("new");
+export function Kv({ route }: { route: Route }) {
+  const key = route.query.get("key");
+  const prefix = route.query.get("prefix") ?? "";
+  const isNew = route.query.has("new");
   return (
     <div class="panes">
-      <Tree place={place} current={key ?? prefix} />
+      <Tree route={route} current={key ?? prefix} />
       <div class="pane">
-        {isNew && <NewKey key={prefix} place={place} prefix={prefix} />}
-        {!isNew && key === null && <Folder key={prefix} place={place} prefix={prefix} />}
-        {!isNew && key !== null && <KeyPage key={key} place={place} name={key} />}
+        {isNew && <NewKey key={prefix} route={route} prefix={prefix} />}
+        {!isNew && key === null && <Folder key={prefix} route={route} prefix={prefix} />}
+        {!isNew && key !== null && <KeyPage key={key} route={route} name={key} />}
       </div>
     </div>
   );
 }
 
 /** Returns the parent folders of a key or folder for the breadcrumbs. */
-export function way(place: Place, name: string): [string, string][] {
+export function way(route: Route, name: string): [string, string][] {
   const parts = name.replace(/\/$/, "").split("/").slice(0, -1);
   const folders = parts.map((part, i): [string, string] => {
     const prefix = `${parts.slice(0, i + 1).join("/")}/`;
-    return [part || "(no name)", link(place.datacenter, ["kv"], { prefix })];
+    return [part || "(no name)", link(route.datacenter, ["kv"], { prefix })];
   });
-  return name === "" ? [] : [["Keys", link(place.datacenter, ["kv"])], ...folders];
+  return name === "" ? [] : [["Keys", link(route.datacenter, ["kv"])], ...folders];
 }
 
 function pathOf(prefix: string): { path?: string; error?: unknown } {
@@ -52,16 +52,16 @@ function pathOf(prefix: string): { path?: string; error?: unknown } {
 /** Maximum number of keys that a search covers, so that the page remains fast. */
 const SEARCHED_MAX = 50_000;
 
-function Folder({ place, prefix }: { place: Place; prefix: string }) {
-  const dc = place.datacenter;
-  const [deep, setDeep] = useState(place.query.has("deep"));
+function Folder({ route, prefix }: { route: Route; prefix: string }) {
+  const dc = route.datacenter;
+  const [deep, setDeep] = useState(route.query.has("deep"));
   const { path, error } = pathOf(prefix);
   const live = useLive<string[]>(path, deep ? { dc, keys: true, limit: SEARCHED_MAX } : { dc, keys: true, separator: "/" });
   const names = live.data === undefined ? live : { ...live, data: (live.data ?? []).filter((name) => name !== prefix) };
   const isCut = deep && (live.data?.length ?? 0) >= SEARCHED_MAX;
   const title = prefix.replace(/\/$/, "").split("/").pop();
   return (
-    <Page title={prefix === "" ? "Key/value" : title || "(no name)"} crumbs={way(place, prefix)} actions={<FolderActions place={place} prefix={prefix} />}>
+    <Page title={prefix === "" ? "Key/value" : title || "(no name)"} crumbs={way(route, prefix)} actions={<FolderActions route={route} prefix={prefix} />}>
       {error !== undefined ? (
         <Problem error={error} />
       ) : (
@@ -107,8 +107,8 @@ function Folder({ place, prefix }: { place: Place; prefix: string }) {
   );
 }
 
-function FolderActions({ place, prefix }: { place: Place; prefix: string }) {
-  const dc = place.datacenter;
+function FolderActions({ route, prefix }: { route: Route; prefix: string }) {
+  const dc = route.datacenter;
   const exportAll = async () => {
     const text = JSON.stringify(await exportTree(dc, prefix), null, 2);
     download(`${prefix.replaceAll("/", "-") || "keys"}.json`, new Blob([text], { type: "application/json" }));
@@ -119,7 +119,7 @@ function FolderActions({ place, prefix }: { place: Place; prefix: string }) {
         Create
       </Link>
       <Import dc={dc} />
-      <Act run={exportAll}>Export</Act>
+      <ActionButton run={exportAll}>Export</ActionButton>
       {prefix && (
         <Remove
           verb="Delete folder"
@@ -144,9 +144,9 @@ function Import({ dc }: { dc: string }) {
       try {
         const entries = parseExport(await file.text());
         await importAll(dc, entries, (done) => setProgress(`${done} of ${entries.length}`));
-        say(`${entries.length} keys were imported.`);
+        notify(`${entries.length} keys were imported.`);
       } catch (error) {
-        say(messageOf(error), true);
+        notify(messageOf(error), true);
       } finally {
         setProgress("");
         setFile(undefined);

@@ -3,12 +3,12 @@
 import { useState } from "preact/hooks";
 import { segment, write } from "../core/api";
 import { mapped, useLive } from "../core/live";
-import type { Place } from "../core/router";
+import type { Route } from "../core/router";
 import { settings } from "../core/settings";
-import { Browse, compare } from "../parts/browse";
-import { Row } from "../parts/list";
-import { Remove } from "../parts/remove";
-import { Health, type Status } from "../parts/status";
+import { Browse, compare } from "../components/browse";
+import { Row } from "../components/list";
+import { Remove } from "../components/remove";
+import { Health, type Status } from "../components/status";
 
 interface Member {
   Name: string;
@@ -35,11 +35,11 @@ function stateOf(member: Member): [string, Status] {
 const byName = (a: Member, b: Member) => compare(a.Name, b.Name);
 const isServer = (member: Member) => member.Tags["role"] === "consul";
 
-export function Members({ place }: { place: Place }) {
-  const isHere = place.datacenter === settings.datacenter;
+export function Members({ route }: { route: Route }) {
+  const isHere = route.datacenter === settings.datacenter;
   const [wan, setWan] = useState(false);
   const live = useLive<Member[]>("/v1/agent/members", wan || !isHere ? { wan: 1 } : {}, EVERY);
-  const members = mapped(live, (all) => (isHere ? all : all.filter((member) => member.Tags["dc"] === place.datacenter)));
+  const members = mapped(live, (all) => (isHere ? all : all.filter((member) => member.Tags["dc"] === route.datacenter)));
   return (
     <Browse
       nouns="members"

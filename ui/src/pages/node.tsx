@@ -3,14 +3,14 @@
 import { segment } from "../core/api";
 import { distance } from "../core/distance";
 import { mapped, useLive } from "../core/live";
-import { link, type Place } from "../core/router";
-import { Browse, compare } from "../parts/browse";
-import { type Check, Checks } from "../parts/checks";
-import { Row } from "../parts/list";
-import { Health, RANK, worst } from "../parts/status";
-import { Tabs } from "../parts/tabs";
-import { Await, Card, Empty, Facts, Page, Tags } from "../parts/tools";
-import { type NodeRow, type Spot, SPOTS_EVERY } from "./nodes";
+import { link, type Route } from "../core/router";
+import { Browse, compare } from "../components/browse";
+import { type Check, Checks } from "../components/checks";
+import { Row } from "../components/list";
+import { Health, RANK, worst } from "../components/status";
+import { Tabs } from "../components/tabs";
+import { Await, Card, Empty, Facts, Page, Tags } from "../components/common";
+import { type NodeRow, type NodeCoordinate, COORDINATES_INTERVAL } from "./nodes";
 import { SessionList } from "./sessions";
 
 interface NodeService {
@@ -26,8 +26,8 @@ interface NodeDetail {
   Services: Record<string, NodeService> | null;
 }
 
-export function NodePage({ place, name }: { place: Place; name: string }) {
-  const dc = place.datacenter;
+export function NodePage({ route, name }: { route: Route; name: string }) {
+  const dc = route.datacenter;
   const detail = useLive<NodeDetail>(`/v1/catalog/node/${segment(name)}`, { dc });
   const checks = useLive<Check[]>(`/v1/health/node/${segment(name)}`, { dc });
   return (
@@ -45,12 +45,12 @@ export function NodePage({ place, name }: { place: Place; name: string }) {
               />
             </Card>
             <Tabs
-              place={place}
+              route={route}
               tabs={[
                 { name: "checks", title: "Checks", show: () => <Await live={checks}>{(all) => <Checks checks={all} />}</Await> },
-                { name: "services", title: "Services", show: () => <NodeServices place={place} detail={found} checks={checks.data ?? []} /> },
-                { name: "rtt", title: "Round-trip times", show: () => <Distances place={place} name={name} /> },
-                { name: "sessions", title: "Sessions", show: () => <SessionList place={place} node={name} /> },
+                { name: "services", title: "Services", show: () => <NodeServices route={route} detail={found} checks={checks.data ?? []} /> },
+                { name: "rtt", title: "Round-trip times", show: () => <Distances route={route} name={name} /> },
+                { name: "sessions", title: "Sessions", show: () => <SessionList route={route} node={name} /> },
                 { name: "meta", title: "Metadata", show: () => <NodeMeta meta={found.Node.Meta} /> },
               ]}
             />
@@ -78,7 +78,7 @@ function NodeMeta({ meta }: { meta: Record<string, string> | null }) {
   );
 }
 
-function NodeServices({ place, detail, checks }: { place: Place; detail: NodeDetail; checks: Check[] }) {
+function NodeServices({ route, detail, checks }: { route: Route; detail: NodeDetail; checks: Check[] }) {
   const node = detail.Node.Node;
   const health = (s: NodeService) => worst(checks.filter((c) => c.ServiceID === s.ID));
   const byId = (a: NodeService, b: NodeService) => compare(a.ID, b.ID);
@@ -96,7 +96,7 @@ function NodeServices({ place, detail, checks }: { place: Place; detail: NodeDet
       row={(s) => (
         <Row
           mark={health(s)}
-          href={link(place.datacenter, ["services", s.Service, node, s.ID])}
+          href={link(route.datacenter, ["services", s.Service, node, s.ID])}
           title={s.ID}
           badges={<Tags tags={s.Tags} />}
           detail={s.Service === s.ID ? undefined : s.Service}
@@ -113,9 +113,9 @@ interface Way {
   rtt: number;
 }
 
-function Distances({ place, name }: { place: Place; name: string }) {
-  const spots = useLive<Spot[]>("/v1/coordinate/nodes", { dc: place.datacenter }, SPOTS_EVERY);
-  const ways = mapped(spots, (all): Way[] | null => {
+function Distances({ route, name }: { route: Route; name: string }) {
+  const coordinates = useLive<NodeCoordinate[]>("/v1/coordinate/nodes", { dc: route.datacenter }, COORDINATES_INTERVAL);
+  const ways = mapped(coordinates, (all): Way[] | null => {
     const from = all.find((s) => s.Node === name);
     if (!from) return null;
     const rest = all.filter((s) => s.Node !== name && s.Segment === from.Segment);
@@ -148,7 +148,7 @@ function Distances({ place, name }: { place: Place; name: string }) {
           { name: "name", text: "Name", by: (a, b) => compare(a.node, b.node) },
         ]}
         empty={<p>There are no round-trip times yet. Agents measure them through gossip, which can take a minute.</p>}
-        row={(r) => <Row href={link(place.datacenter, ["nodes", r.node])} title={r.node} end={`${r.rtt.toFixed(2)} ms`} />}
+        row={(r) => <Row href={link(route.datacenter, ["nodes", r.node])} title={r.node} end={`${r.rtt.toFixed(2)} ms`} />}
       />
     </>
   );

@@ -2,12 +2,12 @@
 
 import { type Coordinate, distance } from "../core/distance";
 import { mapped, useLive } from "../core/live";
-import { link, type Place } from "../core/router";
-import { Browse, compare } from "../parts/browse";
-import type { Check } from "../parts/checks";
-import { Row } from "../parts/list";
-import { HEALTH_CHOICES, Health, RANK, worst } from "../parts/status";
-import { Page, plural } from "../parts/tools";
+import { link, type Route } from "../core/router";
+import { Browse, compare } from "../components/browse";
+import type { Check } from "../components/checks";
+import { Row } from "../components/list";
+import { HEALTH_CHOICES, Health, RANK, worst } from "../components/status";
+import { Page, plural } from "../components/common";
 
 export interface NodeRow {
   ID: string;
@@ -16,7 +16,7 @@ export interface NodeRow {
   Meta: Record<string, string> | null;
 }
 
-export interface Spot {
+export interface NodeCoordinate {
   Node: string;
   Segment: string;
   Coord: Coordinate;
@@ -29,7 +29,7 @@ interface Shown {
 }
 
 /** Coordinates change constantly, so they are only refreshed occasionally. */
-export const SPOTS_EVERY = 10_000;
+export const COORDINATES_INTERVAL = 10_000;
 
 function grouped(checks: Check[]): Map<string, Check[]> {
   const map = new Map<string, Check[]>();
@@ -43,15 +43,15 @@ function grouped(checks: Check[]): Map<string, Check[]> {
 
 const byName = (a: Shown, b: Shown) => compare(a.node.Node, b.node.Node);
 
-export function Nodes({ place }: { place: Place }) {
-  const dc = place.datacenter;
+export function Nodes({ route }: { route: Route }) {
+  const dc = route.datacenter;
   const nodes = useLive<NodeRow[]>("/v1/catalog/nodes", { dc });
   const checks = useLive<Check[]>("/v1/health/state/any", { dc });
-  const spots = useLive<Spot[]>("/v1/coordinate/nodes", { dc }, SPOTS_EVERY);
+  const coordinates = useLive<NodeCoordinate[]>("/v1/coordinate/nodes", { dc }, COORDINATES_INTERVAL);
   const self = useLive<{ Config: { NodeName: string } }>("/v1/agent/self", {}, 60_000);
   const leader = useLive<string>("/v1/status/leader", { dc });
   const own = self.data?.Config.NodeName;
-  const places = new Map((spots.data ?? []).map((spot) => [spot.Node, spot.Coord]));
+  const places = new Map((coordinates.data ?? []).map((spot) => [spot.Node, spot.Coord]));
   const from = own === undefined ? undefined : places.get(own);
   const map = grouped(checks.data ?? []);
   const live = mapped(nodes, (all) =>

@@ -3,35 +3,35 @@
 import { useState } from "preact/hooks";
 import { segment, write } from "../core/api";
 import { useLive } from "../core/live";
-import { go, link, type Place } from "../core/router";
-import { Editor } from "../parts/code";
-import { say } from "../parts/notes";
-import { Remove } from "../parts/remove";
-import { Act, Await, Field, Page, TextField } from "../parts/tools";
+import { go, link, type Route } from "../core/router";
+import { Editor } from "../components/code";
+import { notify } from "../components/notifications";
+import { Remove } from "../components/remove";
+import { ActionButton, Await, Field, Page, TextField } from "../components/common";
 import type { Policy } from "./access";
 
 const EMPTY: Policy = { ID: "", Name: "", Description: "", Rules: "" };
 const MANAGEMENT = "00000000-0000-0000-0000-000000000001";
 
-export function PolicyPage({ place, id }: { place: Place; id: string }) {
+export function PolicyPage({ route, id }: { route: Route; id: string }) {
   const isNew = id === "new";
-  const live = useLive<Policy>(isNew ? undefined : `/v1/acl/policy/${segment(id)}`, { dc: place.datacenter });
+  const live = useLive<Policy>(isNew ? undefined : `/v1/acl/policy/${segment(id)}`, { dc: route.datacenter });
   return (
-    <Page title={isNew ? "New policy" : live.data?.Name || "Policy"} crumbs={[["Policies", link(place.datacenter, ["acls", "policies"])]]}>
-      <Await live={isNew ? { data: EMPTY } : live}>{(found) => <Form key={found.ID} place={place} found={found} />}</Await>
+    <Page title={isNew ? "New policy" : live.data?.Name || "Policy"} crumbs={[["Policies", link(route.datacenter, ["acls", "policies"])]]}>
+      <Await live={isNew ? { data: EMPTY } : live}>{(found) => <Form key={found.ID} route={route} found={found} />}</Await>
     </Page>
   );
 }
 
-function Form({ place, found }: { place: Place; found: Policy }) {
-  const dc = place.datacenter;
+function Form({ route, found }: { route: Route; found: Policy }) {
+  const dc = route.datacenter;
   const [value, setValue] = useState(found);
   const set = (change: Partial<Policy>) => setValue({ ...value, ...change });
   const save = async () => {
     const path = found.ID ? `/v1/acl/policy/${segment(found.ID)}` : "/v1/acl/policy";
     const { Name, Description, Rules, Datacenters } = value;
     await write("PUT", path, { dc }, { ...(found.ID ? { ID: found.ID } : {}), Name, Description, Rules, Datacenters: Datacenters?.filter(Boolean) ?? null });
-    say("The policy was saved.");
+    notify("The policy was saved.");
     go(link(dc, ["acls", "policies"]));
   };
   return (
@@ -48,9 +48,9 @@ function Form({ place, found }: { place: Place; found: Policy }) {
         onInput={(text) => set({ Datacenters: text === "" ? null : text.split(" ") })}
       />
       <div class="actions">
-        <Act kind="primary" run={save}>
+        <ActionButton kind="primary" run={save}>
           Save
-        </Act>
+        </ActionButton>
         {found.ID && found.ID !== MANAGEMENT && (
           <Remove
             verb="Delete"

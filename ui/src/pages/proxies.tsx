@@ -2,12 +2,12 @@
 
 import { segment } from "../core/api";
 import { useLive } from "../core/live";
-import { link, type Place } from "../core/router";
-import { Browse, compare } from "../parts/browse";
-import { Code } from "../parts/code";
-import { Row } from "../parts/list";
-import { Chip } from "../parts/status";
-import { Await, Card, Facts, Page } from "../parts/tools";
+import { link, type Route } from "../core/router";
+import { Browse, compare } from "../components/browse";
+import { Code } from "../components/code";
+import { Row } from "../components/list";
+import { Chip } from "../components/status";
+import { Await, Card, Facts, Page } from "../components/common";
 
 interface Rejection {
   Type: string;
@@ -32,7 +32,7 @@ function State({ proxy }: { proxy: Proxy }) {
   return <Chip status={count > 0 ? "critical" : "passing"}>{count > 0 ? `${count} rejected` : "Accepted"}</Chip>;
 }
 
-export function Proxies({ place }: { place: Place }) {
+export function Proxies({ route }: { route: Route }) {
   const live = useLive<Proxy[]>(PROXIES);
   return (
     <Browse
@@ -48,7 +48,7 @@ export function Proxies({ place }: { place: Place }) {
       empty={<p>No Envoy proxy is connected to this agent, or your token cannot read its service. Each agent configures the proxies on its node.</p>}
       row={(p) => (
         <Row
-          href={link(place.datacenter, ["intentions", "proxies", p.ProxyID])}
+          href={link(route.datacenter, ["intentions", "proxies", p.ProxyID])}
           title={p.ProxyID}
           detail={`For ${p.Service}`}
           end={<State proxy={p} />}
@@ -59,7 +59,7 @@ export function Proxies({ place }: { place: Place }) {
   );
 }
 
-export function ProxyPage({ place, id }: { place: Place; id: string }) {
+export function ProxyPage({ route, id }: { route: Route; id: string }) {
   const proxies = useLive<Proxy[]>(PROXIES);
   const configuration = useLive<Record<string, unknown>>(`/v1/agent/connect/proxy/${segment(id)}`);
   const found = proxies.data?.find((proxy) => proxy.ProxyID === id);
@@ -67,8 +67,8 @@ export function ProxyPage({ place, id }: { place: Place; id: string }) {
     <Page
       title={id}
       crumbs={[
-        ["Intentions", link(place.datacenter, ["intentions"])],
-        ["Proxies", `${link(place.datacenter, ["intentions"])}?tab=proxies`],
+        ["Intentions", link(route.datacenter, ["intentions"])],
+        ["Proxies", `${link(route.datacenter, ["intentions"])}?tab=proxies`],
       ]}
       badges={found && <State proxy={found} />}
     >

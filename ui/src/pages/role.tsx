@@ -3,27 +3,27 @@
 import { useState } from "preact/hooks";
 import { segment, write } from "../core/api";
 import { useLive } from "../core/live";
-import { go, link, type Place } from "../core/router";
-import { say } from "../parts/notes";
-import { Remove } from "../parts/remove";
-import { Act, Await, Page, TextField } from "../parts/tools";
+import { go, link, type Route } from "../core/router";
+import { notify } from "../components/notifications";
+import { Remove } from "../components/remove";
+import { ActionButton, Await, Page, TextField } from "../components/common";
 import type { Named, Policy, Role } from "./access";
-import { Identities, nodeIdentities, nodeText, Pick, serviceIdentities, serviceText } from "./grants";
+import { Identities, nodeIdentities, nodeText, Pick, serviceIdentities, serviceText } from "./permissions";
 
 const EMPTY: Role = { ID: "", Name: "", Description: "" };
 
-export function RolePage({ place, id }: { place: Place; id: string }) {
+export function RolePage({ route, id }: { route: Route; id: string }) {
   const isNew = id === "new";
-  const live = useLive<Role>(isNew ? undefined : `/v1/acl/role/${segment(id)}`, { dc: place.datacenter });
+  const live = useLive<Role>(isNew ? undefined : `/v1/acl/role/${segment(id)}`, { dc: route.datacenter });
   return (
-    <Page title={isNew ? "New role" : live.data?.Name || "Role"} crumbs={[["Roles", link(place.datacenter, ["acls", "roles"])]]}>
-      <Await live={isNew ? { data: EMPTY } : live}>{(found) => <Form key={found.ID} place={place} found={found} />}</Await>
+    <Page title={isNew ? "New role" : live.data?.Name || "Role"} crumbs={[["Roles", link(route.datacenter, ["acls", "roles"])]]}>
+      <Await live={isNew ? { data: EMPTY } : live}>{(found) => <Form key={found.ID} route={route} found={found} />}</Await>
     </Page>
   );
 }
 
-function Form({ place, found }: { place: Place; found: Role }) {
-  const dc = place.datacenter;
+function Form({ route, found }: { route: Route; found: Role }) {
+  const dc = route.datacenter;
   const [name, setName] = useState(found.Name);
   const [description, setDescription] = useState(found.Description);
   const [policies, setPolicies] = useState<Named[]>(found.Policies ?? []);
@@ -40,7 +40,7 @@ function Form({ place, found }: { place: Place; found: Role }) {
       NodeIdentities: nodeIdentities(nodes, dc),
     };
     await write("PUT", found.ID ? `/v1/acl/role/${segment(found.ID)}` : "/v1/acl/role", { dc }, body);
-    say("The role was saved.");
+    notify("The role was saved.");
     go(link(dc, ["acls", "roles"]));
   };
   return (
@@ -50,9 +50,9 @@ function Form({ place, found }: { place: Place; found: Role }) {
       <Pick label="Policies" all={all.data ?? []} chosen={policies} onChange={setPolicies} />
       <Identities services={services} nodes={nodes} onServices={setServices} onNodes={setNodes} />
       <div class="actions">
-        <Act kind="primary" run={save}>
+        <ActionButton kind="primary" run={save}>
           Save
-        </Act>
+        </ActionButton>
         {found.ID && (
           <Remove
             verb="Delete"

@@ -2,13 +2,13 @@
 
 import { write } from "../core/api";
 import { mapped, useLive } from "../core/live";
-import type { Place } from "../core/router";
+import type { Route } from "../core/router";
 import { when } from "../core/time";
-import { Browse, compare } from "../parts/browse";
-import { Row } from "../parts/list";
-import { Remove } from "../parts/remove";
-import { Health } from "../parts/status";
-import { Card, Facts, plural } from "../parts/tools";
+import { Browse, compare } from "../components/browse";
+import { Row } from "../components/list";
+import { Remove } from "../components/remove";
+import { Health } from "../components/status";
+import { Card, Facts, plural } from "../components/common";
 import { AutopilotSettings } from "./autopilot";
 
 interface Server {
@@ -39,8 +39,8 @@ const EVERY = 3_000;
 const byName = (a: Server, b: Server) => compare(a.Name, b.Name);
 const isLeader = (server: Server) => server.Status === "leader";
 
-export function Servers({ place }: { place: Place }) {
-  const dc = place.datacenter;
+export function Servers({ route }: { route: Route }) {
+  const dc = route.datacenter;
   const live = useLive<Autopilot>("/v1/operator/autopilot/state", { dc }, EVERY);
   const usage = useLive<Usage>("/v1/operator/usage", { dc }, EVERY);
   const state = live.data;

@@ -2,26 +2,26 @@
 
 import { segment } from "../core/api";
 import { type Live, mapped, useLive } from "../core/live";
-import { link, type Place } from "../core/router";
+import { link, type Route } from "../core/router";
 import { dashboardOf, settings } from "../core/settings";
-import { Browse, compare } from "../parts/browse";
-import { Row } from "../parts/list";
-import { HEALTH_CHOICES, Health, RANK, worst } from "../parts/status";
-import { Tabs } from "../parts/tabs";
-import { Page, plural, Tags } from "../parts/tools";
-import { Figures } from "./figures";
+import { Browse, compare } from "../components/browse";
+import { Row } from "../components/list";
+import { HEALTH_CHOICES, Health, RANK, worst } from "../components/status";
+import { Tabs } from "../components/tabs";
+import { Page, plural, Tags } from "../components/common";
+import { ServiceMetrics } from "./service-metrics";
 import { type Instance, reach } from "./instances";
 import { Topology } from "./topology";
 
-export function Service({ place, name }: { place: Place; name: string }) {
-  const live = useLive<Instance[]>(`/v1/health/service/${segment(name)}`, { dc: place.datacenter });
-  const dashboard = dashboardOf(name, place.datacenter);
+export function Service({ route, name }: { route: Route; name: string }) {
+  const live = useLive<Instance[]>(`/v1/health/service/${segment(name)}`, { dc: route.datacenter });
+  const dashboard = dashboardOf(name, route.datacenter);
   const all = live.data ?? [];
   const kind = all[0]?.Service.Kind;
   return (
     <Page
       title={name}
-      crumbs={[["Services", link(place.datacenter, ["services"])]]}
+      crumbs={[["Services", link(route.datacenter, ["services"])]]}
       badges={
         <>
           {all.length > 0 && <Health status={worst(all.flatMap((i) => i.Checks))} />}
@@ -37,12 +37,12 @@ export function Service({ place, name }: { place: Place; name: string }) {
       }
     >
       <Tabs
-        place={place}
+        route={route}
         tabs={[
-          { name: "instances", title: "Instances", show: () => <Instances place={place} name={name} live={live} /> },
-          { name: "topology", title: "Topology", show: () => <Topology place={place} name={name} /> },
-          ...(settings.figures ? [{ name: "figures", title: "Metrics", show: () => <Figures name={name} /> }] : []),
-          { name: "tags", title: "Tags", show: () => <AllTags place={place} name={name} live={live} /> },
+          { name: "instances", title: "Instances", show: () => <Instances route={route} name={name} live={live} /> },
+          { name: "topology", title: "Topology", show: () => <Topology route={route} name={name} /> },
+          ...(settings.metrics ? [{ name: "figures", title: "Metrics", show: () => <ServiceMetrics name={name} /> }] : []),
+          { name: "tags", title: "Tags", show: () => <AllTags route={route} name={name} live={live} /> },
         ]}
       />
     </Page>
@@ -51,7 +51,7 @@ export function Service({ place, name }: { place: Place; name: string }) {
 
 const byId = (a: Instance, b: Instance) => compare(a.Service.ID, b.Service.ID) || compare(a.Node.Node, b.Node.Node);
 
-function Instances({ place, name, live }: { place: Place; name: string; live: Live<Instance[]> }) {
+function Instances({ route, name, live }: { route: Route; name: string; live: Live<Instance[]> }) {
   return (
     <Browse
       nouns="instances"
@@ -69,7 +69,7 @@ function Instances({ place, name, live }: { place: Place; name: string; live: Li
       row={(i) => (
         <Row
           mark={worst(i.Checks)}
-          href={link(place.datacenter, ["services", name, i.Node.Node, i.Service.ID])}
+          href={link(route.datacenter, ["services", name, i.Node.Node, i.Service.ID])}
           title={i.Service.ID}
           badges={<Tags tags={i.Service.Tags} />}
           detail={`${reach(i)} on ${i.Node.Node}`}
@@ -81,7 +81,7 @@ function Instances({ place, name, live }: { place: Place; name: string; live: Li
   );
 }
 
-function AllTags({ place, name, live }: { place: Place; name: string; live: Live<Instance[]> }) {
+function AllTags({ route, name, live }: { route: Route; name: string; live: Live<Instance[]> }) {
   const counted = mapped(live, (all) => {
     const counts = new Map<string, number>();
     for (const instance of all) for (const tag of instance.Service.Tags ?? []) counts.set(tag, (counts.get(tag) ?? 0) + 1);
@@ -99,7 +99,7 @@ function AllTags({ place, name, live }: { place: Place; name: string; live: Live
       ]}
       empty={<p>The instances have no tags.</p>}
       height={48}
-      row={([tag, count]) => <Row href={link(place.datacenter, ["services", name], { q: tag })} title={tag} end={plural(count, "instance")} />}
+      row={([tag, count]) => <Row href={link(route.datacenter, ["services", name], { q: tag })} title={tag} end={plural(count, "instance")} />}
     />
   );
 }

@@ -1,11 +1,11 @@
 // All services with the health of their instances.
 
 import { useLive } from "../core/live";
-import { link, type Place } from "../core/router";
-import { Browse, compare } from "../parts/browse";
-import { Row } from "../parts/list";
-import { type Counts, HEALTH_CHOICES, Health, RANK, worstOf } from "../parts/status";
-import { Page, plural, Tags } from "../parts/tools";
+import { link, type Route } from "../core/router";
+import { Browse, compare } from "../components/browse";
+import { Row } from "../components/list";
+import { type Counts, HEALTH_CHOICES, Health, RANK, worstOf } from "../components/status";
+import { Page, plural, Tags } from "../components/common";
 
 export interface Summary extends Counts {
   Kind?: string;
@@ -32,8 +32,8 @@ function counted(s: Counts): string {
   return parts.filter(([count]) => count > 0).map(([count, word]) => `${count} ${word}`).join(", ");
 }
 
-export function Services({ place }: { place: Place }) {
-  const live = useLive<Summary[]>("/v1/internal/ui/services", { dc: place.datacenter });
+export function Services({ route }: { route: Route }) {
+  const live = useLive<Summary[]>("/v1/internal/ui/services", { dc: route.datacenter });
   return (
     <Page title="Services" about="All services in this datacenter.">
       <Browse
@@ -62,7 +62,7 @@ export function Services({ place }: { place: Place }) {
         row={(s) => (
           <Row
             mark={worstOf(s)}
-            href={link(place.datacenter, ["services", s.Name])}
+            href={link(route.datacenter, ["services", s.Name])}
             title={s.Name}
             badges={s.Kind && <span class="tag kind">{s.Kind}</span>}
             detail={s.Tags?.length ? <Tags tags={s.Tags} /> : undefined}

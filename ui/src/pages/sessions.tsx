@@ -4,12 +4,12 @@ import { useState } from "preact/hooks";
 import { segment, write } from "../core/api";
 import { type Entry, locked, release } from "../core/kv";
 import { useLive } from "../core/live";
-import { link, Link, type Place } from "../core/router";
-import { Browse, compare } from "../parts/browse";
-import { Row } from "../parts/list";
-import { Remove } from "../parts/remove";
-import { Tabs } from "../parts/tabs";
-import { Act, Empty, Page, plural, TextField } from "../parts/tools";
+import { link, Link, type Route } from "../core/router";
+import { Browse, compare } from "../components/browse";
+import { Row } from "../components/list";
+import { Remove } from "../components/remove";
+import { Tabs } from "../components/tabs";
+import { ActionButton, Empty, Page, plural, TextField } from "../components/common";
 
 export interface Session {
   ID: string;
@@ -21,22 +21,22 @@ export interface Session {
   CreateIndex: number;
 }
 
-export function Sessions({ place }: { place: Place }) {
+export function Sessions({ route }: { route: Route }) {
   return (
     <Page title="Sessions and locks" about="When a session ends, its locks are released. With the behavior “delete”, the locked keys are deleted.">
       <Tabs
-        place={place}
+        route={route}
         tabs={[
-          { name: "sessions", title: "Sessions", show: () => <SessionList place={place} /> },
-          { name: "locks", title: "Locks", show: () => <Locks place={place} /> },
+          { name: "sessions", title: "Sessions", show: () => <SessionList route={route} /> },
+          { name: "locks", title: "Locks", show: () => <Locks route={route} /> },
         ]}
       />
     </Page>
   );
 }
 
-export function SessionList({ place, node }: { place: Place; node?: string }) {
-  const dc = place.datacenter;
+export function SessionList({ route, node }: { route: Route; node?: string }) {
+  const dc = route.datacenter;
   const live = useLive<Session[]>(node === undefined ? "/v1/session/list" : `/v1/session/node/${segment(node)}`, { dc });
   const byName = (a: Session, b: Session) => compare(a.Name, b.Name) || compare(a.ID, b.ID);
   return (
@@ -94,8 +94,8 @@ export function SessionList({ place, node }: { place: Place; node?: string }) {
   );
 }
 
-function Locks({ place }: { place: Place }) {
-  const dc = place.datacenter;
+function Locks({ route }: { route: Route }) {
+  const dc = route.datacenter;
   const [prefix, setPrefix] = useState("");
   const [found, setFound] = useState<Entry[] | undefined>();
   const [progress, setProgress] = useState(0);
@@ -106,9 +106,9 @@ function Locks({ place }: { place: Place }) {
     <>
       <form class="tools" onSubmit={(event) => event.preventDefault()}>
         <TextField label="Folder" placeholder="all keys" value={prefix} onInput={setPrefix} />
-        <Act kind="primary" run={search}>
+        <ActionButton kind="primary" run={search}>
           Find locks
-        </Act>
+        </ActionButton>
       </form>
       {found === undefined && (
         <Empty>{progress ? `${progress} keys searched…` : "Locks are keys that are held by a session. Enter the folder of your locks, or search all keys."}</Empty>

@@ -2,47 +2,47 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { ApiError, get, messageOf, write } from "../core/api";
-import { go, link, type Place } from "../core/router";
+import { go, link, type Route } from "../core/router";
 import { settings } from "../core/settings";
 import { keep, kept } from "../core/storage";
-import { onAsked, onToken, setToken, token } from "../core/token";
-import { Dialog } from "../parts/dialog";
-import { Icon } from "../parts/icons";
-import { say } from "../parts/notes";
-import { Act, Field, TextField } from "../parts/tools";
+import { onSignInRequest, onToken, setToken, token } from "../core/token";
+import { Dialog } from "../components/dialog";
+import { Icon } from "../components/icons";
+import { notify } from "../components/notifications";
+import { ActionButton, Field, TextField } from "../components/common";
 import type { Token } from "./access";
 
 const WAITING = "concord:oidc";
 /** Storage key for the last auth method, which is preselected. */
 const METHOD = "concord:method";
 
-export function SignIn({ place }: { place: Place }) {
+export function SignIn({ route }: { route: Route }) {
   const [open, setOpen] = useState(false);
   const [has, setHas] = useState(token() !== "");
   useEffect(() => onToken(() => setHas(token() !== "")), []);
-  useEffect(() => onAsked(() => setOpen(true)), []);
-  useEffect(() => void finish(place), []);
+  useEffect(() => onSignInRequest(() => setOpen(true)), []);
+  useEffect(() => void finish(route), []);
   return (
     <>
       <button type="button" class="account" onClick={() => setOpen(true)}>
         <Icon sign="acls" />
         {has ? "Token ✓" : "Token"}
       </button>
-      {open && <Enter place={place} onClose={() => setOpen(false)} has={has} />}
+      {open && <Enter route={route} onClose={() => setOpen(false)} has={has} />}
     </>
   );
 }
 
-function Enter({ place, onClose, has }: { place: Place; onClose: () => void; has: boolean }) {
+function Enter({ route, onClose, has }: { route: Route; onClose: () => void; has: boolean }) {
   const [secret, setSecret] = useState("");
   const [method, setMethod] = useState(() => kept(METHOD));
   const use = async () => {
-    const self = await get<Token>("/v1/acl/token/self", { dc: place.datacenter }, undefined, secret.trim()).catch((error: unknown) => {
+    const self = await get<Token>("/v1/acl/token/self", { dc: route.datacenter }, undefined, secret.trim()).catch((error: unknown) => {
       if (!(error instanceof ApiError) || !error.denied) throw error;
       throw new ApiError(error.status, `There is no token with this secret ID (${error.message}). Check that it is complete; the token may also have expired or been deleted.`);
     });
     setToken(secret.trim());
-    say(`Signed in as ${self.data.Description || self.data.AccessorID}.`);
+    notify(`Signed in as ${self.data.Description || self.data.AccessorID}.`);
     onClose();
   };
   const signOut = async () => {
@@ -58,13 +58,13 @@ function Enter({ place, onClose, has }: { place: Place; onClose: () => void; has
           {(id) => <input id={id} type="password" autocomplete="off" value={secret} onInput={(event) => setSecret(event.currentTarget.value)} />}
         </Field>
         <div class="actions">
-          <Act kind="primary" disabled={secret.trim() === ""} run={use}>
+          <ActionButton kind="primary" disabled={secret.trim() === ""} run={use}>
             Use this token
-          </Act>
+          </ActionButton>
           {has && (
-            <Act run={signOut} done="You signed out.">
+            <ActionButton run={signOut} done="You signed out.">
               Sign out
-            </Act>
+            </ActionButton>
           )}
         </div>
       </form>
@@ -76,9 +76,9 @@ function Enter({ place, onClose, has }: { place: Place; onClose: () => void; has
           onInput={setMethod}
         />
         <div class="actions">
-          <Act disabled={method.trim() === ""} run={() => begin(place, method.trim())}>
+          <ActionButton disabled={method.trim() === ""} run={() => begin(route, method.trim())}>
             Sign in
-          </Act>
+          </ActionButton>
           <button type="button" class="last" onClick={onClose}>
             Close
           </button>
@@ -90,30 +90,30 @@ function Enter({ place, onClose, has }: { place: Place; onClose: () => void; has
 
 const back = () => `${location.origin}${settings.base}oidc/callback`;
 
-async function begin(place: Place, method: string): Promise<void> {
+async function begin(route: Route, method: string): Promise<void> {
   const nonce = [...crypto.getRandomValues(new Uint8Array(20))].map((b) => b.toString(16).padStart(2, "0")).join("");
-  const { AuthURL } = await write<{ AuthURL: string }>("POST", "/v1/acl/oidc/auth-url", { dc: place.datacenter }, { AuthMethod: method, RedirectURI: back(), ClientNonce: nonce });
+  const { AuthURL } = await write<{ AuthURL: string }>("POST", "/v1/acl/oidc/auth-url", { dc: route.datacenter }, { AuthMethod: method, RedirectURI: back(), ClientNonce: nonce });
   if (!/^https?:\/\//i.test(AuthURL)) throw new Error(`The auth method ${method} has no login URL. Check that its type is oidc.`);
-  sessionStorage.setItem(WAITING, JSON.stringify({ nonce, method, dc: place.datacenter }));
+  sessionStorage.setItem(WAITING, JSON.stringify({ nonce, method, dc: route.datacenter }));
   keep(METHOD, method);
   location.assign(AuthURL);
 }
 
 /** Completes a login: the provider redirects here with a code in the URL, which is removed immediately. */
-async function finish(place: Place): Promise<void> {
-  if (place.datacenter !== "oidc" || place.path[0] !== "callback") return;
-  const code = place.query.get("code") ?? "";
-  const state = place.query.get("state") ?? "";
+async function finish(route: Route): Promise<void> {
+  if (route.datacenter !== "oidc" || route.path[0] !== "callback") return;
+  const code = route.query.get("code") ?? "";
+  const state = route.query.get("state") ?? "";
   go(link(settings.datacenter, ["services"]), true);
   try {
     const waiting = JSON.parse(sessionStorage.getItem(WAITING) ?? "null") as { nonce: string; method: string; dc: string } | null;
     sessionStorage.removeItem(WAITING);
-    if (!waiting || !code) throw new Error(place.query.get("error_description") ?? "The login was not completed. Try again.");
+    if (!waiting || !code) throw new Error(route.query.get("error_description") ?? "The login was not completed. Try again.");
     const body = { AuthMethod: waiting.method, State: state, Code: code, ClientNonce: waiting.nonce };
     const made = await write<Token>("POST", "/v1/acl/oidc/callback", { dc: waiting.dc }, body);
     setToken(made.SecretID ?? "");
-    say("You are signed in.");
+    notify("You are signed in.");
   } catch (error) {
-    say(messageOf(error), true);
+    notify(messageOf(error), true);
   }
 }

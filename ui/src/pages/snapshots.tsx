@@ -3,14 +3,14 @@
 import { useState } from "preact/hooks";
 import { bytes, messageOf } from "../core/api";
 import { download } from "../core/bytes";
-import type { Place } from "../core/router";
-import { Confirm } from "../parts/dialog";
-import { say } from "../parts/notes";
-import { Act, Card } from "../parts/tools";
+import type { Route } from "../core/router";
+import { Confirm } from "../components/dialog";
+import { notify } from "../components/notifications";
+import { ActionButton, Card } from "../components/common";
 import { FileButton } from "./kv";
 
-export function Snapshots({ place }: { place: Place }) {
-  const dc = place.datacenter;
+export function Snapshots({ route }: { route: Route }) {
+  const dc = route.datacenter;
   const [file, setFile] = useState<File | undefined>();
   const save = async () => {
     const blob = await bytes("GET", "/v1/snapshot", { dc });
@@ -22,18 +22,18 @@ export function Snapshots({ place }: { place: Place }) {
     if (!chosen) return;
     try {
       await bytes("PUT", "/v1/snapshot", { dc }, chosen);
-      say("The snapshot was restored.");
+      notify("The snapshot was restored.");
     } catch (error) {
-      say(messageOf(error), true);
+      notify(messageOf(error), true);
     }
   };
   return (
     <div class="sides">
       <Card title="Save">
         <p>A snapshot contains the complete state of the servers: keys, services, sessions and ACLs with their secrets. Store it securely.</p>
-        <Act kind="primary" run={save} done="The snapshot was saved.">
+        <ActionButton kind="primary" run={save} done="The snapshot was saved.">
           Save a snapshot
-        </Act>
+        </ActionButton>
       </Card>
       <Card title="Restore">
         <p>Everything in {dc} is replaced by what the snapshot holds. The file is checked before anything changes.</p>

@@ -3,30 +3,30 @@
 import { useState } from "preact/hooks";
 import { segment, write } from "../core/api";
 import { useLive } from "../core/live";
-import { go, link, type Place } from "../core/router";
+import { go, link, type Route } from "../core/router";
 import { when } from "../core/time";
 import { setToken } from "../core/token";
-import { say } from "../parts/notes";
-import { Remove } from "../parts/remove";
-import { Act, Await, Card, Facts, Page, TextField } from "../parts/tools";
+import { notify } from "../components/notifications";
+import { Remove } from "../components/remove";
+import { ActionButton, Await, Card, Facts, Page, TextField } from "../components/common";
 import type { Named, Policy, Role, Token } from "./access";
 import { Explain } from "./explain";
-import { Identities, nodeIdentities, nodeText, Pick, serviceIdentities, serviceText } from "./grants";
+import { Identities, nodeIdentities, nodeText, Pick, serviceIdentities, serviceText } from "./permissions";
 
 const EMPTY: Token = { AccessorID: "", Description: "", Local: false, CreateTime: "" };
 
-export function TokenPage({ place, id }: { place: Place; id: string }) {
+export function TokenPage({ route, id }: { route: Route; id: string }) {
   const isNew = id === "new";
-  const live = useLive<Token>(isNew ? undefined : `/v1/acl/token/${segment(id)}`, { dc: place.datacenter });
+  const live = useLive<Token>(isNew ? undefined : `/v1/acl/token/${segment(id)}`, { dc: route.datacenter });
   return (
-    <Page title={isNew ? "New token" : live.data?.Description || "Token"} crumbs={[["Tokens", link(place.datacenter, ["acls", "tokens"])]]}>
-      <Await live={isNew ? { data: EMPTY } : live}>{(found) => <Form key={found.AccessorID} place={place} found={found} />}</Await>
+    <Page title={isNew ? "New token" : live.data?.Description || "Token"} crumbs={[["Tokens", link(route.datacenter, ["acls", "tokens"])]]}>
+      <Await live={isNew ? { data: EMPTY } : live}>{(found) => <Form key={found.AccessorID} route={route} found={found} />}</Await>
     </Page>
   );
 }
 
-function Form({ place, found }: { place: Place; found: Token }) {
-  const dc = place.datacenter;
+function Form({ route, found }: { route: Route; found: Token }) {
+  const dc = route.datacenter;
   const [description, setDescription] = useState(found.Description);
   const [policies, setPolicies] = useState<Named[]>(found.Policies ?? []);
   const [roles, setRoles] = useState<Named[]>(found.Roles ?? []);
@@ -48,7 +48,7 @@ function Form({ place, found }: { place: Place; found: Token }) {
     };
     const path = found.AccessorID ? `/v1/acl/token/${segment(found.AccessorID)}` : "/v1/acl/token";
     const saved = await write<Token>("PUT", path, { dc }, body);
-    say("The token was saved.");
+    notify("The token was saved.");
     go(link(dc, ["acls", "tokens", saved.AccessorID]));
   };
   return (
@@ -81,21 +81,21 @@ function Form({ place, found }: { place: Place; found: Token }) {
         </>
       )}
       <div class="actions">
-        <Act kind="primary" run={save}>
+        <ActionButton kind="primary" run={save}>
           Save
-        </Act>
-        {found.AccessorID && <Known place={place} found={found} />}
+        </ActionButton>
+        {found.AccessorID && <Known route={route} found={found} />}
       </div>
       {found.SecretID && <Explain secret={found.SecretID} />}
     </form>
   );
 }
 
-function Known({ place, found }: { place: Place; found: Token }) {
-  const dc = place.datacenter;
+function Known({ route, found }: { route: Route; found: Token }) {
+  const dc = route.datacenter;
   return (
     <>
-      <Act
+      <ActionButton
         run={async () => {
           const copy = await write<Token>("PUT", `/v1/acl/token/${segment(found.AccessorID)}/clone`, { dc }, { Description: `${found.Description} (copy)` });
           go(link(dc, ["acls", "tokens", copy.AccessorID]));
@@ -103,11 +103,11 @@ function Known({ place, found }: { place: Place; found: Token }) {
         done="The token was copied."
       >
         Copy
-      </Act>
+      </ActionButton>
       {found.SecretID && (
-        <Act run={async () => setToken(found.SecretID ?? "")} done="The UI now uses this token.">
+        <ActionButton run={async () => setToken(found.SecretID ?? "")} done="The UI now uses this token.">
           Use here
-        </Act>
+        </ActionButton>
       )}
       <Remove
         verb="Delete"

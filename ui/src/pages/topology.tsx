@@ -2,10 +2,10 @@
 
 import { segment } from "../core/api";
 import { useLive, useOnce } from "../core/live";
-import { link, Link, type Place } from "../core/router";
+import { link, Link, type Route } from "../core/router";
 import { decision, type Edge, edges, type Gateway, type Rule } from "../core/topology";
-import { Chip, Mark, worstOf } from "../parts/status";
-import { Card, Empty, Problem } from "../parts/tools";
+import { Chip, Mark, worstOf } from "../components/status";
+import { Card, Empty, Problem } from "../components/common";
 import type { Instance } from "./instances";
 import type { Summary } from "./services";
 
@@ -13,8 +13,8 @@ interface Chain {
   Chain: { Targets: Record<string, { Service: string; Datacenter: string }> | null };
 }
 
-export function Topology({ place, name }: { place: Place; name: string }) {
-  const dc = place.datacenter;
+export function Topology({ route, name }: { route: Route; name: string }) {
+  const dc = route.datacenter;
   const services = useLive<Summary[]>("/v1/internal/ui/services", { dc });
   const again = services.data;
   const proxies = useOnce<Instance[]>("/v1/health/services", { dc, filter: 'Service.Kind == "connect-proxy"' }, again);
@@ -45,7 +45,7 @@ export function Topology({ place, name }: { place: Place; name: string }) {
             {edge.datacenter && edge.datacenter !== dc && <span class="tag">{edge.datacenter}</span>}
           </div>
           <div class="detail">
-            {edge.how} <Verdict place={place} rule={decision(rules.data ?? [], edge.from, edge.to)} />
+            {edge.how} <Verdict route={route} rule={decision(rules.data ?? [], edge.from, edge.to)} />
           </div>
         </li>
       ))}
@@ -66,24 +66,24 @@ export function Topology({ place, name }: { place: Place; name: string }) {
         Derived from proxies, gateways, routes and intentions. A dashed frame means that only an intention allows the connection. Traffic outside
         the service mesh is not included.
       </p>
-      <Rules place={place} name={name} rules={rules.data ?? []} />
+      <Rules route={route} name={name} rules={rules.data ?? []} />
     </>
   );
 }
 
-function Verdict({ place, rule }: { place: Place; rule: Rule | undefined }) {
+function Verdict({ route, rule }: { route: Route; rule: Rule | undefined }) {
   if (!rule) return null;
   return (
-    <Link href={link(place.datacenter, ["intentions", rule.SourceName, rule.DestinationName])}>
+    <Link href={link(route.datacenter, ["intentions", rule.SourceName, rule.DestinationName])}>
       <Chip status={rule.Action === "allow" ? "passing" : "critical"}>{rule.Action === "allow" ? "allowed" : "denied"}</Chip>
     </Link>
   );
 }
 
-function Rules({ place, name, rules }: { place: Place; name: string; rules: Rule[] }) {
+function Rules({ route, name, rules }: { route: Route; name: string; rules: Rule[] }) {
   const own = rules.filter((rule) => rule.DestinationName === name || rule.SourceName === name);
   const create = (
-    <Link class="button" href={link(place.datacenter, ["intentions", "new"], { to: name })}>
+    <Link class="button" href={link(route.datacenter, ["intentions", "new"], { to: name })}>
       Create
     </Link>
   );
@@ -94,7 +94,7 @@ function Rules({ place, name, rules }: { place: Place; name: string; rules: Rule
         <ul class="rows">
           {own.map((rule) => (
             <li key={`${rule.SourceName}/${rule.DestinationName}`} class="line">
-              <Link href={link(place.datacenter, ["intentions", rule.SourceName, rule.DestinationName])}>{`${rule.SourceName} → ${rule.DestinationName}`}</Link>
+              <Link href={link(route.datacenter, ["intentions", rule.SourceName, rule.DestinationName])}>{`${rule.SourceName} → ${rule.DestinationName}`}</Link>
               <Chip status={rule.Action === "allow" ? "passing" : "critical"}>{rule.Action}</Chip>
             </li>
           ))}

@@ -2,21 +2,21 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { get } from "../core/api";
-import { Await, Card, Empty } from "../parts/tools";
+import { Await, Card, Empty } from "../components/common";
 
 type Point = [time: number, value: string];
 
-interface Answer {
+interface ApiResponse {
   data: { result: { values: Point[] }[] };
 }
 
-interface Figure {
+interface Chart {
   title: string;
   unit: string;
   query: (labels: string) => string;
 }
 
-const FIGURES: Figure[] = [
+const CHARTS: Chart[] = [
   { title: "Requests", unit: "/s", query: (l) => `sum(rate(envoy_http_downstream_rq_total{${l}}[2m]))` },
   { title: "Errors", unit: "%", query: (l) => `100 * sum(rate(envoy_http_downstream_rq_xx{${l},envoy_response_code_class="5"}[2m])) / sum(rate(envoy_http_downstream_rq_total{${l}}[2m]))` },
   { title: "Median latency", unit: " ms", query: (l) => `histogram_quantile(0.5, sum(rate(envoy_http_downstream_rq_time_bucket{${l}}[2m])) by (le))` },
@@ -32,20 +32,20 @@ function quoted(name: string): string {
   return name.replaceAll("\\", "\\\\").replaceAll('"', '\\"').replaceAll("\n", "\\n");
 }
 
-async function ask(figure: Figure, name: string): Promise<[number, number][]> {
+async function request(chart: Chart, name: string): Promise<[number, number][]> {
   const end = Math.floor(Date.now() / 1000);
-  const query = figure.query(`local_cluster="${quoted(name)}"`);
-  const { data } = await get<Answer>("/v1/internal/ui/metrics-proxy/api/v1/query_range", { query, start: end - SPAN, end, step: STEP });
+  const query = chart.query(`local_cluster="${quoted(name)}"`);
+  const { data } = await get<ApiResponse>("/v1/internal/ui/metrics-proxy/api/v1/query_range", { query, start: end - SPAN, end, step: STEP });
   const values = data.data.result[0]?.values ?? [];
   return values.map(([time, value]): [number, number] => [time, Number(value)]).filter(([, value]) => Number.isFinite(value));
 }
 
-export function Figures({ name }: { name: string }) {
+export function ServiceMetrics({ name }: { name: string }) {
   const [live, setLive] = useState<{ data?: [number, number][][]; error?: unknown }>({});
   useEffect(() => {
     let stopped = false;
     const read = () =>
-      Promise.all(FIGURES.map((figure) => ask(figure, name))).then(
+      Promise.all(CHARTS.map((chart) => request(chart, name))).then(
         (data) => stopped || setLive({ data }),
         (error: unknown) => stopped || setLive((old) => ({ ...old, error })),
       );
@@ -65,8 +65,8 @@ export function Figures({ name }: { name: string }) {
             <p>Metrics are selected by the label local_cluster, which the proxies of the service mesh add.</p>
           </Empty>
         ) : (
-          <div class="figures">
-            {FIGURES.map((figure, i) => (all[i]?.length ? <Line key={figure.title} figure={figure} points={all[i]} /> : null))}
+          <div class="charts">
+            {CHARTS.map((chart, i) => (all[i]?.length ? <Line key={chart.title} chart={chart} points={all[i]} /> : null))}
           </div>
         )
       }
@@ -74,27 +74,27 @@ export function Figures({ name }: { name: string }) {
   );
 }
 
-function shown(value: number): string {
+function formatValue(value: number): string {
   return value.toLocaleString(undefined, { maximumSignificantDigits: 3 });
 }
 
-function Line({ figure, points }: { figure: Figure; points: [number, number][] }) {
+function Line({ chart, points }: { chart: Chart; points: [number, number][] }) {
   const from = points[0]?.[0] ?? 0;
   const highest = Math.max(...points.map(([, value]) => value), Number.EPSILON);
   const path = points.map(([time, value]) => `${(((time - from) / SPAN) * 100).toFixed(1)},${(38 - (value / highest) * 36).toFixed(1)}`).join(" ");
   const now = points.at(-1)?.[1] ?? 0;
   return (
-    <Card title={figure.title}>
-      <p class="figure">
-        {shown(now)}
-        {figure.unit}
+    <Card title={chart.title}>
+      <p class="chart-value">
+        {formatValue(now)}
+        {chart.unit}
       </p>
-      <svg viewBox="0 0 100 40" preserveAspectRatio="none" role="img" aria-label={`${figure.title}: ${shown(now)}${figure.unit} now, at most ${shown(highest)}${figure.unit} in the last 30 minutes`}>
+      <svg viewBox="0 0 100 40" preserveAspectRatio="none" role="img" aria-label={`${chart.title}: ${formatValue(now)}${chart.unit} now, at most ${formatValue(highest)}${chart.unit} in the last 30 minutes`}>
         <polyline points={path} />
       </svg>
       <p class="detail">
-        at most {shown(highest)}
-        {figure.unit} in half an hour
+        at most {formatValue(highest)}
+        {chart.unit} in half an hour
       </p>
     </Card>
   );

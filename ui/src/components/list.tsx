@@ -14,7 +14,7 @@ interface Props<T> {
   height?: number;
 }
 
-const SPARE = 8;
+const OVERSCAN_ROWS = 8;
 
 /** Moves the focus between rows with the arrow keys, Home and End. */
 export function List<T>({ label, items, keyOf, row, height = 64 }: Props<T>) {
@@ -26,8 +26,8 @@ export function List<T>({ label, items, keyOf, row, height = 64 }: Props<T>) {
     const measure = () => {
       if (!box.current) return;
       const above = -box.current.getBoundingClientRect().top;
-      const first = Math.max(0, Math.floor(above / height) - SPARE);
-      const count = Math.ceil(innerHeight / height) + 2 * SPARE;
+      const first = Math.max(0, Math.floor(above / height) - OVERSCAN_ROWS);
+      const count = Math.ceil(innerHeight / height) + 2 * OVERSCAN_ROWS;
       setView((old) => (old.first === first && old.count === count ? old : { first, count }));
     };
     measure();

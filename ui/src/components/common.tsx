@@ -5,8 +5,8 @@ import { useId, useState } from "preact/hooks";
 import { ApiError, messageOf } from "../core/api";
 import { Link } from "../core/router";
 import { settings } from "../core/settings";
-import { askForToken } from "../core/token";
-import { say } from "./notes";
+import { requestSignIn } from "../core/token";
+import { notify } from "./notifications";
 
 interface PageProps {
   title: ComponentChildren;
@@ -83,7 +83,7 @@ export function Problem({ error }: { error: unknown }) {
       <p>{messageOf(error)}</p>
       <p>{advice(error)}</p>
       {denied && settings.acls && (
-        <button type="button" onClick={askForToken}>
+        <button type="button" onClick={requestSignIn}>
           Enter a token
         </button>
       )}
@@ -185,7 +185,7 @@ export function TextField({ label, value, hint, placeholder, onInput }: TextProp
   );
 }
 
-interface ActProps {
+interface ActionButtonProps {
   /** Returns `false` if nothing was changed, so that no notification is shown. */
   run: () => Promise<unknown>;
   done?: string;
@@ -195,7 +195,7 @@ interface ActProps {
 }
 
 /** A button for a write. It is disabled while the request runs and shows errors next to it. */
-export function Act({ run, done, children, kind = "", disabled = false }: ActProps) {
+export function ActionButton({ run, done, children, kind = "", disabled = false }: ActionButtonProps) {
   const [busy, setBusy] = useState(false);
   const [wrong, setWrong] = useState("");
   const press = async () => {
@@ -203,7 +203,7 @@ export function Act({ run, done, children, kind = "", disabled = false }: ActPro
     setWrong("");
     try {
       const kept = (await run()) === false;
-      if (done && !kept) say(done);
+      if (done && !kept) notify(done);
     } catch (error) {
       setWrong(messageOf(error));
     } finally {

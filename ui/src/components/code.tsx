@@ -2,14 +2,14 @@
 
 import { highlight, LARGEST, type Language } from "../core/highlight";
 
-function Coloured({ text, language }: { text: string; language: Language }) {
+function Highlighted({ text, language }: { text: string; language: Language }) {
   return <>{highlight(text, language).map((token, i) => (token.kind === "plain" ? token.text : <span key={i} class={`t-${token.kind}`}>{token.text}</span>))}</>;
 }
 
 export function Code({ text, language, label }: { text: string; language: Language; label: string }) {
   return (
     <pre class="code" tabIndex={0} role="region" aria-label={label}>
-      <Coloured text={text} language={language} />
+      <Highlighted text={text} language={language} />
     </pre>
   );
 }
@@ -42,7 +42,7 @@ export function Editor({ id, value, onInput, language = "text", rows = 16 }: Edi
       <div class={isPlain ? "editor plain" : "editor"} style={{ minHeight: `${rows * 1.5 * 13 + 24}px` }}>
         {!isPlain && (
           <pre aria-hidden="true">
-            <Coloured text={value} language={language} />
+            <Highlighted text={value} language={language} />
             {"\n"}
           </pre>
         )}

@@ -4,8 +4,8 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { ApiError, get } from "../core/api";
 import { kvPath } from "../core/kv";
 import { useLive } from "../core/live";
-import { link, Link, type Place } from "../core/router";
-import { above, parent, twigs } from "../core/tree";
+import { link, Link, type Route } from "../core/router";
+import { above, parent, treeNodes } from "../core/tree";
 import { Icon } from "./icons";
 
 async function folder(dc: string, prefix: string, signal: AbortSignal): Promise<string[]> {
@@ -35,15 +35,15 @@ function useNames(dc: string, open: Set<string>): Map<string, string[]> {
   return names;
 }
 
-export function Tree({ place, current }: { place: Place; current: string }) {
+export function Tree({ route, current }: { route: Route; current: string }) {
   const [open, setOpen] = useState(() => new Set(above(current)));
   const box = useRef<HTMLUListElement>(null);
-  const names = useNames(place.datacenter, open);
+  const names = useNames(route.datacenter, open);
   useEffect(() => {
     const missing = above(current).filter((prefix) => !open.has(prefix));
     if (missing.length) setOpen(new Set([...open, ...missing]));
   }, [current]);
-  const all = twigs(names, open);
+  const all = treeNodes(names, open);
   const turn = (name: string, wants = !open.has(name)) => {
     const next = new Set([...open].filter((prefix) => wants || !prefix.startsWith(name)));
     if (wants) next.add(name);
@@ -52,15 +52,15 @@ export function Tree({ place, current }: { place: Place; current: string }) {
   const press = (event: KeyboardEvent) => {
     const links = [...(box.current?.querySelectorAll<HTMLElement>("a") ?? [])];
     const at = links.indexOf(document.activeElement as HTMLElement);
-    const twig = all[at];
-    if (!twig) return;
+    const treeNode = all[at];
+    if (!treeNode) return;
     const steps: Record<string, () => void> = {
       ArrowDown: () => links[at + 1]?.focus(),
       ArrowUp: () => links[at - 1]?.focus(),
       Home: () => links[0]?.focus(),
       End: () => links.at(-1)?.focus(),
-      ArrowRight: () => (twig.isFolder && !open.has(twig.name) ? turn(twig.name, true) : links[at + 1]?.focus()),
-      ArrowLeft: () => (open.has(twig.name) ? turn(twig.name, false) : links[all.findIndex((one) => one.name === parent(twig.name))]?.focus()),
+      ArrowRight: () => (treeNode.isFolder && !open.has(treeNode.name) ? turn(treeNode.name, true) : links[at + 1]?.focus()),
+      ArrowLeft: () => (open.has(treeNode.name) ? turn(treeNode.name, false) : links[all.findIndex((one) => one.name === parent(treeNode.name))]?.focus()),
     };
     const step = steps[event.key];
     if (!step) return;
@@ -81,7 +81,7 @@ export function Tree({ place, current }: { place: Place; current: string }) {
               <span class="turn" />
             )}
             <Link
-              href={link(place.datacenter, ["kv"], isFolder ? { prefix: name } : { key: name })}
+              href={link(route.datacenter, ["kv"], isFolder ? { prefix: name } : { key: name })}
               title={name}
               aria-current={name === current ? "page" : undefined}
             >

@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 import { messageOf } from "../core/api";
 import { Confirm } from "./dialog";
-import { say } from "./notes";
+import { notify } from "./notifications";
 
 interface Props {
   /** Label of the button, also used in the confirmation. */
@@ -22,9 +22,9 @@ export function Remove({ verb, question, run, done, mild = false }: Props) {
     setAsks(false);
     try {
       await run();
-      if (done) say(done);
+      if (done) notify(done);
     } catch (error) {
-      say(messageOf(error), true);
+      notify(messageOf(error), true);
     }
   };
   return (

@@ -1,7 +1,7 @@
 // Tabs of a page. The selected one is part of the URL.
 
 import type { ComponentChildren } from "preact";
-import { link, Link, type Place } from "../core/router";
+import { link, Link, type Route } from "../core/router";
 
 export interface Tab {
   name: string;
@@ -9,14 +9,14 @@ export interface Tab {
   show: () => ComponentChildren;
 }
 
-export function Tabs({ place, tabs }: { place: Place; tabs: Tab[] }) {
-  const name = place.query.get("tab");
+export function Tabs({ route, tabs }: { route: Route; tabs: Tab[] }) {
+  const name = route.query.get("tab");
   const current = tabs.find((tab) => tab.name === name) ?? tabs[0];
   return (
     <>
       <nav class="tabs" aria-label="Sections">
         {tabs.map((tab) => (
-          <Link key={tab.name} href={link(place.datacenter, place.path, tab === tabs[0] ? {} : { tab: tab.name })} aria-current={tab === current ? "page" : undefined}>
+          <Link key={tab.name} href={link(route.datacenter, route.path, tab === tabs[0] ? {} : { tab: tab.name })} aria-current={tab === current ? "page" : undefined}>
             {tab.title}
           </Link>
         ))}

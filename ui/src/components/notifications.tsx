@@ -34,12 +34,12 @@ function add(text: string, bad: boolean, undo?: Undo): void {
   if (!bad) setTimeout(() => drop(id), undo ? SHOWN_WITH_UNDO : SHOWN);
 }
 
-export function say(text: string, bad = false): void {
+export function notify(text: string, bad = false): void {
   add(text, bad);
 }
 
 /** Shows a notification with an undo button. */
-export function sayWithUndo(text: string, run: () => Promise<unknown>, done: string): void {
+export function notifyWithUndo(text: string, run: () => Promise<unknown>, done: string): void {
   add(text, false, { text: done, run });
 }
 
@@ -52,13 +52,13 @@ export function Notes() {
       tell = () => {};
     };
   }, []);
-  const takeBack = async (note: Note, undo: Undo) => {
+  const runUndo = async (note: Note, undo: Undo) => {
     drop(note.id);
     try {
       await undo.run();
-      say(undo.text);
+      notify(undo.text);
     } catch (error) {
-      say(messageOf(error), true);
+      notify(messageOf(error), true);
     }
   };
   return (
@@ -67,7 +67,7 @@ export function Notes() {
         <div key={note.id} class={note.bad ? "note bad" : "note"}>
           <span>{note.text}</span>
           {note.undo && (
-            <button type="button" class="undo" onClick={() => note.undo && void takeBack(note, note.undo)}>
+            <button type="button" class="undo" onClick={() => note.undo && void runUndo(note, note.undo)}>
               Undo
             </button>
           )}

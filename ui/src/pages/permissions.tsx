@@ -1,7 +1,7 @@
 // Editor for the permissions of a token or role: policies, roles, service identities and node identities.
 
 import { useState } from "preact/hooks";
-import { matches, Search, TextField } from "../parts/tools";
+import { matches, Search, TextField } from "../components/common";
 import type { Named } from "./access";
 
 interface PickProps {

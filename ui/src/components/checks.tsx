@@ -2,7 +2,7 @@
 
 import type { Status } from "./status";
 import { Health } from "./status";
-import { Empty } from "./tools";
+import { Empty } from "./common";
 
 export interface Check {
   Node: string;

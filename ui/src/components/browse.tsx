@@ -5,7 +5,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import type { Live } from "../core/live";
 import { remember } from "../core/router";
 import { List } from "./list";
-import { Await, type Choice, Empty, matches, Search, Select } from "./tools";
+import { Await, type Choice, Empty, matches, Search, Select } from "./common";
 
 export interface Order<T> {
   name: string;
