@@ -281,7 +281,7 @@ fn watch_name(tasks: &Tasks, lan: &Pool) {
         match stop.run_until_cancelled(lost).await.flatten() {
             Some(rival) => Err(anyhow::anyhow!(
                 "another agent at {rival} has the node name {name:?} too, and most members side with it; give each agent \
-                 a node_name of its own"
+                 a unique node_name"
             )),
             None => Ok(()),
         }

@@ -11,14 +11,14 @@ use crate::side::Programs;
 pub const USAGE: &str = "\
 Usage: bench --concord=PATH --consul=PATH [OPTIONS]
 
-Does the same work with Concord and with Consul, round by round in one run, and prints how many times better which is.
+Runs the same workloads with Concord and Consul in alternating rounds, and prints the ratios.
 
 Options:
   --etcd=PATH       also compare keys with etcd
   --unbound=PATH    also compare DNS with Unbound
-  --rounds=N        rounds (default 5); each starts every program anew
-  --seconds=N       time of each measured piece of work (default 2)
-  --only=TEXT       only work whose name contains TEXT; also finds work that takes minutes:
+  --rounds=N        rounds (default 5); each restarts all programs
+  --seconds=N       duration of each workload (default 2)
+  --only=TEXT       only workloads whose name contains TEXT, including those that take minutes:
                     agent 10000, keys 1000000, subscribers, proxy, proxies
   --cores=LIST      cores of the measured programs, such as 0-1 (default: all)
   --out=FOLDER      write results.json, table.md and ratios.svg there

@@ -31,24 +31,24 @@ const LOGGED: &str = "info,kube_runtime=warn";
 const USAGE: &str = "\
 Usage: consul-operator COMMAND [OPTION...]
 
-Keeps the ConsulClusters of a Kubernetes cluster as their specs say.
+Reconciles the ConsulCluster resources of a Kubernetes cluster.
 
 Commands:
   run        Run the operator, inside a cluster or with the current kubeconfig
   crds       Print the custom resource definitions
-  manifest   Print everything to apply to an empty cluster
-  rules      Print the operator's rights, for the Helm chart
+  manifest   Print the manifest that installs the operator
+  rules      Print the operator's RBAC rules, for the Helm chart
   release    Remove the operator's finalizers, so that its resources can be deleted after it was uninstalled
-  give       Give a directory to the agents' user; client agents need it for data on their nodes
+  give       Make the agents' user the owner of a directory; client agents need it for data on their nodes
 
 Options:
   --image=IMAGE          Image of the operator and its agents (run, manifest; default: $CONCORD_IMAGE)
-  --namespace=NAME       Look at this namespace alone; needs no rights beyond it (run, manifest, release)
-  --lease-namespace=NAME Where operators agree who works (run; default: $POD_NAMESPACE, else no agreement)
-  --health-addr=ADDRESS  Where /healthz and /metrics are answered (run; default: 0.0.0.0:8080)
+  --namespace=NAME       Watch only this namespace; needs no permissions outside of it (run, manifest, release)
+  --lease-namespace=NAME Namespace of the leader-election Lease (run; default: $POD_NAMESPACE, else no election)
+  --health-addr=ADDRESS  Listen address for /healthz and /metrics (run; default: 0.0.0.0:8080)
   --help, --version
 
-RUST_LOG sets what is logged (default: info,kube_runtime=warn).
+RUST_LOG sets the log filter (default: info,kube_runtime=warn).
 ";
 
 /// Options of the command.

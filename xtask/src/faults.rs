@@ -12,12 +12,12 @@ use crate::{parallel, stage::Log, tools};
 const USAGE: &str = "\
 Usage: cargo xtask faults [OPTIONS]
 
-  --runs=N       Runs of Concord (10)
-  --of-consul=N  Runs of the real Consul 1.8.7 (as many)
-  --from=N       The first seed (1)
-  --jobs=N       Runs at a time (1); each has five servers
+  --runs=N       Number of runs with Concord (10)
+  --of-consul=N  Number of runs with Consul 1.8.7 (the same)
+  --from=N       First seed (1)
+  --jobs=N       Concurrent runs (1); each has five servers
 
-The folder of a run that breaks a promise is kept, with the logs of its servers.
+If a run violates a guarantee, its directory with the server logs is preserved.
 ";
 
 /// Test that executes one run.

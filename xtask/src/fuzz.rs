@@ -9,12 +9,12 @@ use anyhow::{Context as _, Result, bail};
 use crate::{parallel, tools};
 
 const USAGE: &str = "\
-Usage: cargo xtask fuzz [OPTIONS] [READER...]
+Usage: cargo xtask fuzz [OPTIONS] [PARSER...]
 
-  --seconds=N    How long for each reader (60)
-  --jobs=N       Readers at a time (1)
+  --seconds=N    Duration for each parser (60)
+  --jobs=N       Concurrent parsers (1)
 
-Without a name all readers are tried. What reaches new code is kept for the next time, below the target folder.
+Without a name, all parsers are fuzzed. Inputs that add coverage are stored in the target directory for the next run.
 ";
 const CARGO_FUZZ: &str = "0.13.2";
 /// Limits of time and memory for each input.
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_the_figures_of_libfuzzer() {
+    fn reads_the_statistics_of_libfuzzer() {
         let text = "#2 INITED cov: 5 ft: 6\n#9 DONE   cov: 812 ft: 1203 corp: 9/1Kb\n\
                     stat::number_of_executed_units: 90210\nstat::average_exec_per_sec:     1500\n";
         assert_eq!(statistics(text), (90_210, 812));

@@ -40,30 +40,35 @@ const USAGE: &str = "\
 Usage: cargo xtask COMMAND
 
 Commands:
-  up                Start a three-node Kubernetes, install Concord, show that it works;
-                    with KUBECONFIG set, or --kubeconfig FILE, and --image REPOSITORY:TAG: in that cluster;
-                    --release: with the optimized programs of `image`, which take several times as long to build;
-                    --no-kind: do not use kind, even if it is installed and Docker runs;
-                    --bare: only the Kubernetes, without Concord
-  down              Remove what `up` started, and what an interrupted `test` left behind
-  image             Build the container image; --dist-only: only the static programs, into dist/;
-                    --reproducible: put it together twice and compare
-  crds              Write the files that are generated from the operator's types; --check: only compare
-  programs          Build a Spring Boot application, and test that it works with an agent
-  reference         Write docs/configuration.md from the schema of the configuration; --check: only compare
-  test [STAGE...]   Run every check and test, or only the named stages
-  bench [OPTIONS]   Measure beside Consul, etcd and Unbound; --help lists the options
-  compare           Measure failures of servers on Kubernetes, with Concord and with the real Consul; mesh: compare
-                    the node proxies of the mesh with Envoy
-  faults            Run real servers, and the real Consul, in a network that fails; --help lists the options
-  fuzz              Let libFuzzer look for inputs that break what reads bytes from outside; --help lists the options
-  simulate          Run whole clusters through simulated faults; --help lists the options
-  soak              Run real servers under load, faults and churn for an hour, or --minutes=N: nothing may grow
-  instructions      Count the instructions of hot paths and compare with the recorded ones; --record: keep them;
-                    --release: only count, in an optimized program
-  ui                Build the web page anew into ui/dist, and its pictures into docs/ui
-  sbom              Write what the programs are made of into target/sbom (CycloneDX)
-  tidy              Check the house rules (arrows, budgets, dead files, names in ARCHITECTURE.md)
+  up                Start a three-node Kubernetes cluster, install Concord and demonstrate it
+                      --kubeconfig FILE --image REPOSITORY:TAG  use an existing cluster (default: $KUBECONFIG)
+                      --release  use the optimized programs of `image`, which take much longer to build
+                      --no-kind  do not use kind, even if it is installed and Docker runs
+                      --bare     only start Kubernetes
+  down              Remove the cluster of `up` and the remains of an interrupted `test`
+  test [STAGE...]   Run all checks and tests, or only the named stages
+  tidy              Check dependencies between crates, size limits, unused files, names and wording
+  image             Build the container image
+                      --dist-only     only build the static programs, into dist/
+                      --reproducible  build the image twice and compare
+
+Generated files:
+  crds              Generate the resource definitions and operator.yaml; --check only compares
+  reference         Generate docs/configuration.md from the schema; --check only compares
+  ui                Build the web UI into ui/dist and its screenshots into docs/ui
+  sbom              Write a software bill of materials (CycloneDX) into target/sbom
+
+Long tests and measurements:
+  bench             Compare performance with Consul, etcd and Unbound; see --help
+  compare [mesh]    Compare server failures on Kubernetes with Consul, or the node proxies with Envoy
+  faults            Test Concord and Consul with network and disk faults; see --help
+  fuzz              Fuzz all parsers of external data with libFuzzer; see --help
+  instructions      Compare instruction counts of hot paths with the recorded ones
+                      --record   store the new counts
+                      --release  only count, in an optimized program
+  programs          Build and test large third-party clients, such as a Spring Boot application
+  simulate          Run clusters with simulated faults; see --help
+  soak              Test for leaks under load and faults for an hour, or for --minutes=N
 ";
 
 fn main() -> ExitCode {

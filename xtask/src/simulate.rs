@@ -15,14 +15,14 @@ use crate::{parallel, tools};
 const USAGE: &str = "\
 Usage: cargo xtask simulate [OPTIONS]
 
-  --seeds=N      Run so many schedules (1000)
-  --from=N       The first seed (1)
-  --seed=N       Repeat one schedule and show its verdict
-  --jobs=N       Processes at a time (one for each processor)
-  --broken=NAME  Build a mistake into the servers, run until it is found, and fail when it is not:
+  --seeds=N      Number of fault schedules (1000)
+  --from=N       First seed (1)
+  --seed=N       Repeat one schedule and print its result
+  --jobs=N       Concurrent processes (one per core)
+  --broken=NAME  Inject a bug into the servers, and fail unless a schedule finds it:
                  no-sync, stale-read, no-lock-delay or lost-wake-up
 
-SIMULATION_TRACE=1 shows what happens, SIMULATION_LOG=debug what the servers say.
+SIMULATION_TRACE=1 prints all events, SIMULATION_LOG=debug the server logs.
 ";
 
 /// The test that runs one seed.

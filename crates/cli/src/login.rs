@@ -149,7 +149,7 @@ async fn wait_for_callback(listener: &TcpListener) -> String {
         let target = read.await.ok().and_then(|()| String::from_utf8_lossy(&head).split(' ').nth(1).map(str::to_owned));
         let query = target.as_deref().and_then(|target| target.strip_prefix("/oidc/callback?")).map(str::to_owned);
         let (status, text) = match &query {
-            Some(_) => ("200 OK", "You may close this window: the command goes on."),
+            Some(_) => ("200 OK", "You may close this window: the command continues."),
             None => ("404 Not Found", "There is nothing here."),
         };
         let response = format!(

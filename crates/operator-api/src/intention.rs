@@ -1,4 +1,4 @@
-//! `ConsulIntention`: who may call whom in the mesh.
+//! `ConsulIntention`: allows or denies calls between two services.
 
 use kube::CustomResource;
 use schemars::JsonSchema;

@@ -41,7 +41,7 @@ pub struct Session {
 struct Subscription {
     wants_all: bool,
     names: BTreeSet<String>,
-    /// Resources that the proxy has, or was sent. `None` if it was told that there is no such resource.
+    /// Resources that the proxy has, or was sent. `None` if it was notified that the resource does not exist.
     known: HashMap<String, Option<Version>>,
     /// Response that is not acknowledged yet, with the names in it.
     pending: Option<(String, Vec<String>)>,

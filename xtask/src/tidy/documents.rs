@@ -58,7 +58,7 @@ fn wording(root: &Path) -> Result<Vec<Violation>> {
 }
 
 /// Returns the phrases to avoid that a line contains as whole words.
-fn phrases_in(line: &str) -> impl Iterator<Item = &'static (&'static str, &'static str)> {
+pub(super) fn phrases_in(line: &str) -> impl Iterator<Item = &'static (&'static str, &'static str)> {
     let words =
         |text: &str| format!(" {} ", text.to_lowercase().replace(|letter: char| !letter.is_alphanumeric(), " "));
     let line = words(line);

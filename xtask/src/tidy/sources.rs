@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 use super::Violation;
+use super::documents::phrases_in;
 use crate::tools;
 
 /// Maximum number of lines in a source file.
@@ -15,13 +16,25 @@ const BANNED: &[(&str, &str, &str)] = &[
     ("todo", "!(", "finish it, or return an error that says what is missing"),
     ("unimplemented", "!(", "finish it, or return an error that says what is missing"),
     ("#[ign", "ore", "a test that does not run proves nothing; put long ones behind their own xtask command"),
-    ("FIX", "ME", "mend it, or open an issue"),
+    ("FIX", "ME", "fix it, or open an issue"),
     ("/// Whe", "ther ", "begin with `True if` or a verb"),
     ("/// Wh", "at ", "name the thing, or begin with a verb"),
     ("/// Wh", "o ", "name the thing, or begin with a verb"),
     ("/// Wh", "ere ", "name the thing, or begin with a verb"),
     ("/// Ho", "w ", "name the thing, or begin with a verb"),
     ("bincode", "::", "dead crate; commands are MessagePack maps"),
+];
+
+/// Words to avoid in names, with the standard terms.
+const NONSTANDARD_WORDS: &[(&str, &str)] = &[
+    ("anew", "again"),
+    ("deed", "step"),
+    ("figures", "metrics"),
+    ("patience", "timeout"),
+    ("plea", "request"),
+    ("scribe", "writer"),
+    ("seat", "permit"),
+    ("seats", "permits"),
 ];
 
 pub(super) fn check() -> Result<Vec<Violation>> {
@@ -44,21 +57,44 @@ pub(super) fn check() -> Result<Vec<Violation>> {
 }
 
 fn check_text(file: &Path, text: &str) -> Vec<Violation> {
-    let rendered = file.display();
+    let path = file.display();
     let mut violations = Vec::new();
     let lines = text.lines().count();
     if lines > LINES_MAX {
-        violations.push(format!("{rendered}: {lines} lines, the limit is {LINES_MAX}; split it by noun"));
+        violations.push(format!("{path}: {lines} lines, the limit is {LINES_MAX}; split it by noun"));
     }
     if !text.starts_with("//!") && !text.starts_with("#!") {
-        violations.push(format!("{rendered}: starts without a `//!` that says what it is"));
+        violations.push(format!("{path}: starts without a `//!` that says what it is"));
     }
     for (head, tail, reason) in BANNED {
         if text.contains(&format!("{head}{tail}")) {
-            violations.push(format!("{rendered}: `{head}{tail}`: {reason}"));
+            violations.push(format!("{path}: `{head}{tail}`: {reason}"));
         }
     }
+    for (number, line) in (1..).zip(text.lines()) {
+        violations
+            .extend(wording(line).iter().map(|(word, better)| format!("{path}:{number}: \"{word}\"; write: {better}")));
+    }
     violations
+}
+
+/// Returns the phrases to avoid in a comment, or the words to avoid in the code before the first string of a line.
+fn wording(line: &str) -> Vec<&'static (&'static str, &'static str)> {
+    if line.trim_start().starts_with("//") {
+        return phrases_in(line).collect();
+    }
+    let mut code = String::new();
+    for letter in line.chars().take_while(|letter| *letter != '"') {
+        if letter.is_uppercase() && code.ends_with(char::is_lowercase) {
+            code.push('_');
+        }
+        code.push(letter);
+    }
+    let words: Vec<&str> = code.split(|letter: char| !letter.is_alphabetic()).collect();
+    NONSTANDARD_WORDS
+        .iter()
+        .filter(|(avoided, _)| words.iter().any(|word| word.eq_ignore_ascii_case(avoided)))
+        .collect()
 }
 
 /// Checks that the parent module declares a file below `src`.
@@ -80,4 +116,17 @@ fn check_declared(root: &Path, file: &Path) -> Option<Violation> {
         std::fs::read_to_string(root.join(parent)).is_ok_and(|text| text.contains(&format!("mod {module};")))
     });
     (!declared).then(|| format!("{}: no module declares it; it is dead", file.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nonstandard_words_are_found_in_names_and_comments() {
+        let found = |line| wording(line).iter().map(|(word, _)| *word).collect::<Vec<_>>();
+        assert_eq!(found("const READ_PATIENCE: LogScribe = plea;"), ["patience", "plea", "scribe"]);
+        assert_eq!(found("    /// Waits for ever."), ["for ever"]);
+        assert!(found("describe(configures, \"plea\")").is_empty());
+    }
 }

@@ -183,7 +183,7 @@ impl Bucket {
                 _ => return Ok(names),
             }
         }
-        Err(format!("{} holds too many objects to list; use a prefix of its own", self.location()))
+        Err(format!("{} holds too many objects to list; use a separate prefix", self.location()))
     }
 
     /// Deletes an object.

@@ -52,7 +52,7 @@ impl Draft {
         }
     }
 
-    /// Updates the indexes of all services on a node, after a change of the node or of its own checks.
+    /// Updates the indexes of all services on a node, after a change of the node or of a node check.
     pub(crate) fn bump_services_of_node(&mut self, node: &str, index: u64) {
         let prefix = key([node]);
         let services: Vec<_> =

@@ -107,7 +107,7 @@ impl Draft {
         }
     }
 
-    /// Updates all instances of a node, after the node or one of its own checks has changed.
+    /// Updates all instances of a node, after the node or a node check has changed.
     pub(crate) fn join_node(&mut self, node: &str) {
         let services: Vec<_> =
             self.tables.services.prefix(&key([node])).map(|instance| Arc::clone(&instance.service)).collect();
