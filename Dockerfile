@@ -6,7 +6,7 @@
 ARG RUST_IMAGE=docker.io/library/rust:1.95-slim-trixie
 FROM ${RUST_IMAGE} AS build
 # `--build-arg PROFILE=dist` makes the programs smaller and faster, and takes twice the time.
-ARG PROFILE=release
+ARG PROFILE=docker
 WORKDIR /concord
 COPY . .
 # With --target, the static linking applies to the programs and not to build scripts and macros, which cannot be static.
