@@ -20,7 +20,7 @@ const CALLERS_MAX: usize = 20;
 /// Updates the status of a cluster. `proxies` are the addresses of its node proxies, `pods` are all known pods.
 ///
 /// # Errors
-/// When the API server refuses the status.
+/// Fails when the API server refuses the status.
 pub async fn report(kube: &Client, cluster: &ConsulCluster, proxies: &[String], pods: &[Arc<Pod>]) -> kube::Result<()> {
     let status = if cluster.spec.mesh.enabled {
         let mut traffic = MeshTraffic::default();

@@ -43,7 +43,7 @@ const SPREAD_SECONDS: i64 = 600;
 /// Serves the webhook until the program ends. `namespace` is that of the operator; without one, nothing is served.
 ///
 /// # Errors
-/// When the port is in use.
+/// Fails when the port is in use.
 pub async fn serve(client: Client, namespace: Option<String>, defaults: Defaults) -> Result<()> {
     let Some(namespace) = namespace else { return std::future::pending().await };
     let mut certificate = Certificate { client: client.clone(), namespace, leaf: None };

@@ -130,7 +130,7 @@ impl RunningEnvoy {
     /// Starts Envoy as the sidecar of a service instance, with its administration interface on a port of the agent's address.
     ///
     /// # Panics
-    /// When it cannot be started, or `CONCORD_ENVOY` does not name it.
+    /// Panics when it cannot be started, or `CONCORD_ENVOY` does not name it.
     #[must_use]
     pub fn start(agent: &Agent, instance: &str, admin: u16, dir: &Path) -> Self {
         Self::start_as(agent, &["-sidecar-for", instance], admin, dir)
@@ -155,7 +155,7 @@ impl RunningEnvoy {
     /// Returns a metric of Envoy.
     ///
     /// # Errors
-    /// When Envoy does not answer or has no such metric; the text has its log.
+    /// Fails when Envoy does not answer or has no such metric; the text has its log.
     pub fn metric(&self, name: &str) -> Result<u64, String> {
         let path = format!("/stats?filter=^{name}$");
         let response = http::request(self.admin, "GET", &path, &[], b"");

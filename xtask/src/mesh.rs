@@ -17,7 +17,7 @@ const PROGRAMS: &[(&str, &str)] = &[("python3", "python3"), ("pip3", "python3-pi
 /// Runs the stage.
 ///
 /// # Errors
-/// When Envoy cannot be fetched or a test fails.
+/// Fails when Envoy cannot be fetched or a test fails.
 pub fn run(log: &Log) -> Result<()> {
     let envoy = envoy(log).context("fetching Envoy")?;
     log.run(&mut tools::build_agent())?;
@@ -29,7 +29,7 @@ pub fn run(log: &Log) -> Result<()> {
 /// Returns the path of Envoy, fetched if it is not in the cache.
 ///
 /// # Errors
-/// When it cannot be fetched.
+/// Fails when it cannot be fetched.
 pub fn envoy(log: &Log) -> Result<PathBuf> {
     // Two stages that run at the same time need it.
     static DOWNLOAD: Mutex<()> = Mutex::new(());

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::{Value as Json, json};
 
-/// Annotations that ask for Envoy, with their values; the second one is that of consul-k8s.
+/// Annotations that request Envoy, with their values. The second one is that of consul-k8s.
 pub const REQUESTS: [(&str, &str); 2] =
     [("concord.dev/proxy", "envoy"), ("consul.hashicorp.com/connect-inject", "true")];
 /// Annotation of pods in which Envoy runs. The operator adds it together with the containers.
@@ -54,7 +54,7 @@ pub fn runs_envoy(pod: &Pod) -> bool {
 /// Returns the upstreams in the pod's annotation, such as `api:1234, db:5432:dc2, prepared_query:near:9000`.
 ///
 /// # Errors
-/// When the annotation has another form; the text names it.
+/// Fails when the annotation is malformed.
 pub fn upstreams(pod: &Pod) -> Result<Vec<Upstream>, String> {
     let Some(text) = pod.annotations().get(UPSTREAMS) else { return Ok(Vec::new()) };
     let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
@@ -92,7 +92,7 @@ fn upstream(entry: &str) -> Option<Upstream> {
 /// Returns the container port that the pod's annotation names; `None` without the annotation.
 ///
 /// # Errors
-/// When the annotation names no port of the pod; the text says so.
+/// Fails when the annotation names no port of the pod.
 pub fn service_port(pod: &Pod) -> Result<Option<i32>, String> {
     let Some(text) = pod.annotations().get(SERVICE_PORT).map(|text| text.trim()) else { return Ok(None) };
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);

@@ -1,4 +1,4 @@
-//! Pods of the service mesh as instances in the catalog, each with a proxy: the node proxy, which learns here what it needs.
+//! Catalog instances for the pods of the service mesh. Each has a proxy registration, which configures the node proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

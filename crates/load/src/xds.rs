@@ -28,7 +28,7 @@ impl ProxyStream {
     /// Connects to the gRPC port of an agent.
     ///
     /// # Errors
-    /// When there is no agent, or it refuses the call.
+    /// Fails when there is no agent, or it refuses the call.
     pub async fn open(agent: SocketAddr, proxy: &str, token: &str) -> Result<Self> {
         let stream = TcpStream::connect(agent).await?;
         stream.set_nodelay(true)?;
@@ -54,7 +54,7 @@ impl ProxyStream {
     /// Sends a request. The first one names the proxy.
     ///
     /// # Errors
-    /// When the connection is gone.
+    /// Fails when the connection is gone.
     pub fn send(&mut self, request: DeltaDiscoveryRequest) -> Result<()> {
         let request = DeltaDiscoveryRequest { node: self.node.take(), ..request };
         let mut frame = BytesMut::with_capacity(PREFIX_BYTES + request.encoded_len());
@@ -67,7 +67,7 @@ impl ProxyStream {
     /// Subscribes to resources; to all of a kind without names.
     ///
     /// # Errors
-    /// When the connection is gone.
+    /// Fails when the connection is gone.
     pub fn subscribe(&mut self, kind: Kind, names: Vec<String>) -> Result<()> {
         let names = names.into_iter().filter(|name| self.subscribed.insert((kind, name.clone()))).collect();
         self.send(DeltaDiscoveryRequest {
@@ -80,7 +80,7 @@ impl ProxyStream {
     /// Returns the next response after acknowledging it.
     ///
     /// # Errors
-    /// When the agent ends the stream; the text has its reason.
+    /// Fails when the agent ends the stream; the text has its reason.
     pub async fn next(&mut self) -> Result<DeltaDiscoveryResponse> {
         loop {
             if let Some(message) = self.take_message() {

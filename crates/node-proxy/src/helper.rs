@@ -42,7 +42,7 @@ pub struct Plaintext {
 pub struct Plugin {
     /// Directories of the node.
     pub directories: Directories,
-    /// Socket on which the proxy answers the plugin, in a directory of the node.
+    /// Socket on which the proxy serves the plugin, in a directory of the node.
     pub socket: PathBuf,
     /// The `ConsulCluster` to which the proxy belongs, as `NAMESPACE/NAME`.
     pub cluster: String,
@@ -59,7 +59,7 @@ struct Helper {
 /// counted. Without `plugin`, pods join the mesh after their start.
 ///
 /// # Errors
-/// When the socket cannot be used.
+/// Fails when the socket cannot be used.
 pub fn serve(path: &Path, plaintext: Option<Plaintext>, plugin: Option<Plugin>) -> io::Result<()> {
     // The proxy runs as another user. Only the containers of its pod see the file.
     let socket = listen_at(path, 0o666)?;
@@ -212,7 +212,7 @@ fn find(pod: &str) -> io::Result<Option<File>> {
     let names = [format!("pod{pod}"), format!("pod{}", pod.replace('-', "_"))];
     for entry in fs::read_dir("/proc")?.flatten() {
         let process = entry.path();
-        // Other entries have no cgroup. Processes that have ended have no namespace, but are listed until their parent looks.
+        // Other entries have no cgroup. Zombie processes are listed but have no namespace.
         let Ok(cgroup) = fs::read_to_string(process.join("cgroup")) else { continue };
         if names.iter().any(|name| cgroup.contains(name))
             && let Ok(namespace) = File::open(process.join("ns/net"))

@@ -38,7 +38,7 @@ pub const PLUGIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time without a proxy after which pods start without the mesh: it may be removed, or never come back. They join when a proxy runs.
 pub const PROXY_ABSENCE_MAX: Duration = Duration::from_secs(300);
 
-/// Pause before the network plugin asks the proxy again.
+/// Delay before the network plugin retries a request to the proxy.
 pub const PLUGIN_PAUSE: Duration = Duration::from_millis(100);
 
 /// Interval for checking that the network plugin is still configured.

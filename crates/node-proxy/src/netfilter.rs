@@ -111,8 +111,8 @@ pub(crate) fn redirect() -> io::Result<()> {
     send(&redirection())
 }
 
-/// Same as [`redirect`], and counts connections from outside of the namespace to other ports than that of the proxy, or refuses them.
-/// Those from `trusted` addresses are accepted.
+/// Like [`redirect`], but also counts or refuses inbound connections that bypass the port of the proxy. Connections
+/// from `trusted` addresses are accepted.
 pub(crate) fn redirect_and_count(trusted: &[Ipv4Addr], refuse: bool) -> io::Result<()> {
     let mut messages = redirection();
     messages.push(message(NEW_SET, CREATE, &callers_from_outside()));

@@ -62,7 +62,7 @@ pub(crate) async fn serve(
         sleep(INBOUND_LINGER).await;
         end_incoming.cancel();
     };
-    // A listener is closed as soon as nobody accepts its connections, because another proxy may share its port.
+    // A listener is closed as soon as it is no longer served, because another proxy may share its port.
     let accept_outgoing =
         async move { proxy::accept(connections, &{ outgoing }, &outgoing_ends, handle_outgoing).await };
     let accept_incoming =
@@ -117,7 +117,7 @@ impl PodProxy {
     /// Serves a redirected connection of the pod.
     async fn handle_outgoing(self: &Arc<Self>, stream: TcpStream, address: SocketAddr) {
         let original = SockRef::from(&stream).original_dst_v4().ok().and_then(|address| address.as_socket_ipv4());
-        // Without a redirection, somebody in the pod has connected to the proxy itself.
+        // Without a redirection, a process in the pod has connected directly to the proxy.
         let Some(destination) = original.filter(|original| original.port() != OUTBOUND_PORT) else { return };
         let handled = match self.node.pods().find(destination) {
             Some(instances) => self.call(stream, address, instances).await,

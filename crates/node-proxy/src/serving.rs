@@ -124,7 +124,7 @@ impl Serving {
     /// Waits until a pod that starts is served. One that is not registered may start without the mesh, and joins later.
     ///
     /// # Errors
-    /// When the helper does not answer.
+    /// Fails when the helper does not respond.
     pub(crate) async fn admit(&self, uid: &str, namespace: OwnedFd) -> Result<(), String> {
         let former = {
             let mut state = self.state();

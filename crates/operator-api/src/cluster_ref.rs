@@ -44,7 +44,7 @@ pub struct SecretKey {
 }
 
 impl ClusterRef {
-    /// The cluster's name or address, for people and for confirmations.
+    /// Returns the name or address of the cluster, for messages and confirmations.
     pub fn display_name(&self) -> &str {
         self.name.as_deref().or(self.address.as_deref()).unwrap_or_default()
     }

@@ -95,7 +95,7 @@ pub enum Amount {
 }
 
 impl Amount {
-    /// As Kubernetes wants a count or a percentage: a number is never text.
+    /// Converts a count or a percentage to the form that Kubernetes requires, where a number is never a string.
     pub fn plain(&self) -> Self {
         match self {
             Self::Text(text) => text.parse().map_or_else(|_| self.clone(), Self::Number),

@@ -44,7 +44,7 @@ impl AccessLogSettings {
     /// Reads the settings from `proxy-defaults`.
     ///
     /// # Errors
-    /// When the format is not JSON.
+    /// Fails when the format is not JSON.
     pub fn read(settings: &Json) -> Result<Self, String> {
         let text = |name: &str| settings[name].as_str().unwrap_or_default();
         if settings["Enabled"] != true || settings["DisableListenerLogs"] == true {

@@ -7,7 +7,7 @@ use serde::Deserialize as _;
 
 /// Nodes that are followed from the start of a chain.
 const DEPTH_MAX: usize = 16;
-/// Time to connect to an instance, unless the chain says something else.
+/// Default timeout for connecting to an instance.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Targets for one connection.

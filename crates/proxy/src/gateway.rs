@@ -124,7 +124,7 @@ async fn read_hello(stream: &mut TcpStream) -> Result<Option<ClientHelloBytes>, 
     Err(format!("the first TLS message is longer than {HELLO_BYTES_MAX} bytes"))
 }
 
-/// Instances of the services that were asked for lately.
+/// Instances of recently requested services.
 struct Destinations {
     client: Client,
     /// Datacenter of the gateway.
@@ -160,7 +160,7 @@ impl Destinations {
         instances
     }
 
-    /// Stops following a destination without instances: anybody can ask for any name.
+    /// Stops following a destination without instances, because callers can request arbitrary names.
     fn forget(&self, destination: &Destination) {
         self.known.lock().unwrap_or_else(PoisonError::into_inner).remove(destination);
     }

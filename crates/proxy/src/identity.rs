@@ -35,7 +35,7 @@ pub struct Accepted {
     pub caller: String,
     /// Service of the caller.
     pub service: String,
-    /// Server name that the caller has asked for.
+    /// Server name that the caller requested.
     pub server_name: String,
     admission: Admission,
 }
@@ -83,7 +83,7 @@ impl Identity {
     /// Accepts a connection of another proxy for the service.
     ///
     /// # Errors
-    /// When the caller is not verified, or no intention allows the connection.
+    /// Fails when the caller is not verified, or no intention allows the connection.
     pub async fn accept(&self, stream: TcpStream) -> Result<Accepted, Refusal> {
         tune(&stream).map_err(|error| Refusal::Failed(error.to_string()))?;
         let tls = self.tls().await.map_err(Refusal::Failed)?;
@@ -116,7 +116,7 @@ impl Identity {
     /// Shakes hands with the proxy of an instance as this service, and checks that it represents the wanted one.
     ///
     /// # Errors
-    /// The text says what is wrong.
+    /// Returns the cause of the failure.
     pub async fn connect(&self, stream: TcpStream, instance: &Instance) -> Result<ClientStream<TcpStream>, String> {
         tune(&stream).map_err(|error| error.to_string())?;
         let tls = self.tls().await?;

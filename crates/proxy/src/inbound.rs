@@ -31,7 +31,7 @@ pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, settings: Inbo
 /// Logs a connection that was refused.
 pub fn log_refusal(address: SocketAddr, handled: Result<(), Refusal>) {
     match handled {
-        // Health checks connect and say nothing.
+        // Health checks connect without sending data.
         Ok(()) | Err(Refusal::Closed) => {}
         Err(cause) => tracing::info!(target: "agent::proxy", %address, %cause, "refused a connection"),
     }
@@ -41,7 +41,7 @@ pub fn log_refusal(address: SocketAddr, handled: Result<(), Refusal>) {
 /// and returns its address.
 ///
 /// # Errors
-/// When the connection is refused, or the service cannot be reached.
+/// Fails when the connection is refused, or the service cannot be reached.
 pub async fn handle<C: Future<Output = Result<(TcpStream, String), String>> + Send>(
     identity: &Identity,
     monitor: &Monitor,

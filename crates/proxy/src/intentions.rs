@@ -48,7 +48,7 @@ impl Drop for Admission {
 }
 
 impl Intentions {
-    /// Nothing is known yet.
+    /// Creates an empty cache of decisions.
     pub(crate) fn new(client: Client, service: String) -> Arc<Self> {
         let (callers, changes, changed) = (Mutex::default(), AtomicU64::new(0), Notify::new());
         Arc::new(Self { client, service, callers, changes, changed })
@@ -61,7 +61,7 @@ impl Intentions {
     /// Admits a connection; `None` if an intention denies it.
     ///
     /// # Errors
-    /// When the agent cannot be asked about a caller that is not known: nobody is let in unchecked.
+    /// Fails when the caller is unknown and the agent is unreachable, so that no caller is admitted unchecked.
     pub(crate) async fn admit(self: &Arc<Self>, peer: &Peer) -> Result<Option<Admission>, client::Error> {
         loop {
             if let Some(caller) = self.lock().get_mut(&peer.uri) {

@@ -83,7 +83,7 @@ impl Proxy {
 /// listeners; connections of stopped listeners stay open.
 ///
 /// # Errors
-/// When an address of the first settings cannot be used. Later ones are logged and retried with the next change.
+/// Fails when an address of the first settings cannot be used. Later ones are logged and retried with the next change.
 pub async fn run(
     client: Client,
     mut settings: watch::Receiver<ProxyConfig>,

@@ -107,7 +107,7 @@ impl Login {
     }
 }
 
-/// Waits until the server that the agent asks knows a new token: it may follow the leader with a delay.
+/// Waits until the agent's server knows a new token, because it may lag behind the leader.
 async fn until_known(client: &Client) {
     let options = QueryOptions { stale: true, ..QueryOptions::default() };
     while client.acl_read(&["token", "self"], &[], &options).await.is_err() {

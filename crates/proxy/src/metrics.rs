@@ -181,7 +181,7 @@ fn cluster_labels(purpose: &Purpose) -> String {
     }
 }
 
-/// Answers each HTTP request with the metrics, until `stop` is cancelled.
+/// Serves the metrics over HTTP until `stop` is cancelled.
 pub async fn serve(metrics: Arc<Metrics>, socket: TcpListener, stop: CancellationToken) {
     let handle = |stream, _| {
         let (metrics, stop) = (Arc::clone(&metrics), stop.clone());

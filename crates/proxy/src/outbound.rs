@@ -43,7 +43,7 @@ pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, upstream: Upst
 /// instances that were not reached.
 ///
 /// # Errors
-/// The text says why no instance was reached.
+/// Returns the reason why no instance was reached.
 pub async fn handle<D: Future<Output = io::Result<TcpStream>> + Send>(
     identity: &Identity,
     monitor: &Monitor,

@@ -17,7 +17,7 @@ const REGISTER_INTERVAL: Duration = Duration::from_secs(30);
 /// Returns the IDs of the agent's services that `is_wanted` accepts.
 ///
 /// # Errors
-/// When the agent cannot be asked.
+/// Fails when the agent is unreachable.
 pub async fn services(client: &Client, is_wanted: impl Fn(&Json) -> bool) -> Result<Vec<String>, String> {
     let found = client.read("/v1/agent/services", "", &[], &client::QueryOptions::default()).await;
     let services = found.map_err(|error| format!("cannot list the services of the agent: {error}"))?.rows;
@@ -29,7 +29,7 @@ pub async fn services(client: &Client, is_wanted: impl Fn(&Json) -> bool) -> Res
 /// Finds the proxy that is registered as the sidecar of a service instance. Returns its ID.
 ///
 /// # Errors
-/// When there is none or more than one; the text says what to do.
+/// Fails unless the service has exactly one sidecar.
 pub async fn sidecar_of(client: &Client, instance: &str) -> Result<String, String> {
     let is_sidecar = |service: &Json| {
         service["Kind"] == model::CONNECT_PROXY && service["Proxy"]["DestinationServiceID"] == instance
@@ -47,7 +47,7 @@ pub async fn sidecar_of(client: &Client, instance: &str) -> Result<String, Strin
     }
 }
 
-/// Returns the datacenter of the agent. Waits until the agent can be asked.
+/// Returns the datacenter of the agent. Waits until the agent is reachable.
 pub(crate) async fn datacenter(client: &Client) -> String {
     let mut failures = 0;
     loop {
@@ -62,10 +62,10 @@ pub(crate) async fn datacenter(client: &Client) -> String {
     }
 }
 
-/// Returns a registration with what the entries `service-defaults` and `proxy-defaults` add to its settings.
+/// Merges the entries `service-defaults` and `proxy-defaults` into a registration.
 ///
 /// # Errors
-/// When the entries cannot be read.
+/// Fails when the entries cannot be read.
 pub async fn with_defaults(client: &Client, mut registration: Json) -> Result<Json, String> {
     let service = match registration["Proxy"]["DestinationServiceName"].as_str() {
         Some(service) if !service.is_empty() => service,
@@ -84,7 +84,7 @@ pub async fn with_defaults(client: &Client, mut registration: Json) -> Result<Js
 /// minute.
 ///
 /// # Errors
-/// When there is no such proxy, or it needs what only Envoy can do.
+/// Fails when the proxy does not exist or requires features of Envoy.
 pub async fn settings_of(client: &Client, id: &str) -> Result<watch::Receiver<ProxyConfig>, String> {
     let registration = read(client, id, "").await?;
     let (sender, receiver) = watch::channel(ProxyConfig::of_registration(&registration)?);
@@ -136,7 +136,7 @@ pub struct SelfRegistration {
 }
 
 impl SelfRegistration {
-    /// A proxy for a service, that other proxies reach at `host` and `port`.
+    /// Creates the registration of a proxy that other proxies reach at `host` and `port`.
     #[must_use]
     pub fn new(client: Client, service: &str, suffix: &str, host: &str, port: u16) -> Self {
         let id = match suffix {

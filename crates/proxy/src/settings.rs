@@ -10,7 +10,7 @@ use crate::AccessLogSettings;
 
 /// Address of the public listener unless the registration names one.
 const BIND_ADDRESS: &str = "0.0.0.0";
-/// Address of local listeners and services unless something else is said.
+/// Default address of local listeners and services.
 const LOCAL_ADDRESS: &str = "127.0.0.1";
 
 /// Everything that a proxy does.
@@ -24,7 +24,7 @@ pub struct ProxyConfig {
     pub upstreams: Vec<Upstream>,
     /// Address on which it is a mesh gateway, `host:port`.
     pub gateway: Option<String>,
-    /// Address where it answers HTTP requests for metrics, `host:port`.
+    /// Listen address for metrics, as `host:port`.
     pub metrics: Option<String>,
     /// Access log. It does not change while the proxy runs.
     pub access_logs: AccessLogSettings,
@@ -112,7 +112,7 @@ impl ProxyConfig {
     /// Reads the registration of a proxy, as `/v1/agent/service/:id` returns it.
     ///
     /// # Errors
-    /// When it is not a proxy, or has settings that only Envoy supports.
+    /// Fails when it is not a proxy, or has settings that only Envoy supports.
     pub fn of_registration(service: &Json) -> Result<Self, String> {
         let id = service["ID"].as_str().unwrap_or_default();
         let is_gateway = service["Kind"] == model::MESH_GATEWAY;

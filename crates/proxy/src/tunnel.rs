@@ -27,7 +27,7 @@ pub(crate) async fn copy(
 /// the number of bytes from the first to the second, and back.
 ///
 /// # Errors
-/// When a connection breaks.
+/// Fails when a connection breaks.
 pub async fn splice(first: &mut TcpStream, second: &mut TcpStream) -> io::Result<(u64, u64)> {
     tokio_splice::zero_copy_bidirectional(first, second).await
 }

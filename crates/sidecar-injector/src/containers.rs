@@ -48,7 +48,7 @@ pub struct InjectorSettings {
 /// pod.
 ///
 /// # Errors
-/// When the pod cannot run Envoy; the text says why and what to do.
+/// Fails when the pod cannot run Envoy; the error names the cause and the fix.
 pub(crate) fn patch(object: &Json, id: &str, settings: &InjectorSettings) -> Result<Json, String> {
     let pod: Pod = serde_json::from_value(object.clone()).map_err(|error| format!("cannot read the pod: {error}"))?;
     check(&pod)?;

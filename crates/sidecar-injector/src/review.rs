@@ -19,7 +19,7 @@ pub fn condition() -> String {
 /// Returns the response to an admission request. `settings` are those of the cluster with the mesh, or why pods cannot join it.
 ///
 /// # Errors
-/// When it is not an admission request.
+/// Fails when it is not an admission request.
 pub fn review(admission: &Json, settings: Result<InjectorSettings, String>) -> Result<Json, String> {
     let request = &admission["request"];
     let uid = request["uid"].as_str().ok_or("not an AdmissionReview: request.uid is missing")?;

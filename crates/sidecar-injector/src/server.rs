@@ -37,7 +37,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Returns the TLS settings with a certificate and its key, both as PEM.
 ///
 /// # Errors
-/// When they are invalid or do not belong together.
+/// Fails when they are invalid or do not belong together.
 pub fn certificate(certificate: &str, key: &str) -> Result<Arc<ServerConfig>, String> {
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| error.to_string())?;
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
@@ -52,7 +52,7 @@ pub fn certificate(certificate: &str, key: &str) -> Result<Arc<ServerConfig>, St
 /// reads those of the cluster with the mesh, or why pods cannot join it.
 ///
 /// # Errors
-/// When the server stops.
+/// Fails when the server stops.
 pub async fn serve<F>(
     socket: TcpListener,
     tls: watch::Receiver<Arc<ServerConfig>>,

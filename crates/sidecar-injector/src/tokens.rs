@@ -31,7 +31,7 @@ pub struct AclServers<'a> {
 /// Creates the tokens of new pods, and deletes those of pods that are gone.
 ///
 /// # Errors
-/// When a token or Secret cannot be read or written; the text names the first one. The others are still processed.
+/// Fails when a token or Secret cannot be read or written; the text names the first one. The others are still processed.
 pub async fn synchronize(kube: &kube::Client, servers: &AclServers<'_>, pods: &[Arc<Pod>]) -> Result<(), String> {
     let dc = servers.primary_datacenter;
     let options = QueryOptions { consistent: true, datacenter: dc.to_owned(), ..QueryOptions::default() };
@@ -51,7 +51,7 @@ pub async fn synchronize(kube: &kube::Client, servers: &AclServers<'_>, pods: &[
     result
 }
 
-/// Start of the description of all tokens of a datacenter, by which they are found.
+/// Returns the prefix of the description that identifies the tokens of a datacenter.
 fn description(datacenter: &str) -> String {
     format!("Envoy in datacenter {datacenter}, pod ")
 }

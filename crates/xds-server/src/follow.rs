@@ -293,7 +293,7 @@ impl InputQuery {
     }
 }
 
-/// A prepared query returns its instances in random order, which is no change.
+/// Sorts the instances of a prepared query, whose random order would otherwise count as a change.
 fn sorted(result: Bytes) -> Bytes {
     let Ok(mut json) = serde_json::from_slice::<Json>(&result) else { return result };
     if let Some(nodes) = json.get_mut("Nodes").and_then(Json::as_array_mut) {

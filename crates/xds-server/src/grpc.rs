@@ -41,7 +41,7 @@ impl Status {
         Self { code, message: message.into() }
     }
 
-    /// The client has closed its side, or the call is complete.
+    /// Returns the status of a call that completed or that the client closed.
     pub(crate) fn ok() -> Self {
         Self::new(Code::Ok, "")
     }

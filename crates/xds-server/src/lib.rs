@@ -1,7 +1,7 @@
 //! Serves the configuration of Envoy proxies (xDS) on the gRPC port of an agent.
 //!
-//! `grpc` are frames and statuses, `stream` serves one proxy, `registration` finds it, `follow` reads the inputs of its
-//! configuration. What follows from them is computed by the crate `xds`.
+//! `grpc` has frames and statuses, `stream` serves one proxy, `registration` looks it up, and `follow` reads the inputs
+//! of its configuration. The crate `xds` computes the resources.
 
 mod follow;
 mod grpc;
@@ -132,7 +132,7 @@ fn exposed_path(check: &local::CheckSpec, listener_port: i64) -> Option<ExposedP
 /// Binds the sockets.
 ///
 /// # Errors
-/// When an address cannot be used; the text names it.
+/// Fails when an address cannot be used; the text names it.
 pub fn bind(addresses: &[SocketAddr]) -> io::Result<Vec<StdListener>> {
     let bind = |address: &SocketAddr| {
         let socket = StdListener::bind(address).and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
@@ -161,7 +161,7 @@ pub struct Listeners<S> {
 /// Serves proxies until `stop` is cancelled.
 ///
 /// # Errors
-/// When a socket cannot be used.
+/// Fails when a socket cannot be used.
 pub async fn serve<S>(shared: Arc<Shared>, listeners: Listeners<S>, stop: CancellationToken) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,

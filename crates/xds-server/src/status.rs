@@ -1,4 +1,4 @@
-//! The proxies that are connected to this agent: what they are, their configuration, and what they rejected.
+//! Status of the connected proxies: their identity, configuration and rejected resources.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -55,7 +55,7 @@ impl Connected {
         (Self { proxies: Arc::clone(proxies), id }, receiver)
     }
 
-    /// Stores what the proxy has rejected.
+    /// Stores the rejected resources of a proxy.
     pub(crate) fn set_rejections(&self, session: &Session) {
         let rejections = session.rejections();
         let rendered =

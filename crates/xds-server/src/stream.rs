@@ -116,7 +116,7 @@ impl Stream {
         }
     }
 
-    /// Follows what the configuration depends on now.
+    /// Subscribes to the current inputs of the configuration.
     fn follow(&mut self) {
         let wanted = wanted(&self.proxy, &self.inputs);
         self.inputs.retain(&wanted);
@@ -157,7 +157,7 @@ impl Stream {
     /// Answers a request for the current configuration.
     fn show(&self, view: View) {
         let snapshot = Snapshot::new(&self.proxy, &self.inputs);
-        // The one who asked may have hung up.
+        // The requester may have disconnected.
         let _ = view.send(crate::status::configuration(&snapshot));
     }
 }

@@ -1,5 +1,5 @@
-//! The configuration that Envoy starts with: where its agent is, who it is, and which metrics it reports.
-//! Other programs parse it, so it has the form that `consul connect envoy -bootstrap` prints.
+//! Bootstrap configuration of Envoy: the agent's address, the proxy's identity and its metrics. Other programs parse
+//! it, so it has the format of `consul connect envoy -bootstrap`.
 
 use std::net::SocketAddr;
 
@@ -58,7 +58,7 @@ impl Bootstrap {
     /// Returns the configuration.
     ///
     /// # Errors
-    /// When a setting of the proxy is not of its form, or is not supported.
+    /// Fails when a setting of the proxy is not of its form, or is not supported.
     pub fn document(&self) -> Result<Json, BootstrapError> {
         if !setting(&self.config, "envoy_bootstrap_json_tpl").is_null() {
             let cause = "templates are not supported; use the envoy_extra_static_* settings".to_owned();

@@ -14,7 +14,7 @@ use crate::snapshot::{Snapshot, Upstream, setting};
 
 /// Name of the cluster of the local service, also in metrics.
 pub(crate) const LOCAL_SERVICE: &str = "local_app";
-/// Time to connect to the local service, unless the registration says something else.
+/// Default timeout for connecting to the local service.
 const LOCAL_CONNECT_TIMEOUT: &str = "5s";
 
 /// Instances that are called for an upstream.

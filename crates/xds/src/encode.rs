@@ -102,7 +102,7 @@ fn value(word: &'static str) -> Option<(&'static str, u64)> {
 /// Encodes a message, given by its full name.
 ///
 /// # Errors
-/// When the JSON has a message, field or value that Concord does not know.
+/// Fails when the JSON has a message, field or value that Concord does not know.
 pub fn encode(message: &str, json: &Json) -> Result<Vec<u8>, EncodeError> {
     encode_at(message, json, 0)
 }

@@ -63,7 +63,7 @@ impl Policy {
         denied.chain((self.others == Rule::Deny).then_some(WILDCARD)).collect()
     }
 
-    /// Returns the rules of Envoy. What no rule allows is denied.
+    /// Returns Envoy's RBAC rules, which deny by default.
     pub(crate) fn rbac(&self, trust_domain: &str) -> Json {
         let mut policies = Map::new();
         let mut add = |name: &str, rule: &Rule, caller: Json| {

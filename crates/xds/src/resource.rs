@@ -5,7 +5,7 @@ use model::Json;
 
 use crate::encode::{EncodeError, TYPE_PREFIX, encode};
 
-/// Kinds of resources, in the order in which they are sent: what others refer to comes first.
+/// Kinds of resources in the order in which they are sent, with dependencies first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// Clusters: how to reach a service (CDS).
@@ -27,7 +27,7 @@ impl Kind {
     pub const ALL: [Self; 6] =
         [Self::Cluster, Self::Endpoints, Self::Secret, Self::Filter, Self::Listener, Self::Routes];
 
-    /// Full name of the message.
+    /// Returns full name of the message.
     #[must_use]
     pub fn message(self) -> &'static str {
         match self {
@@ -40,7 +40,7 @@ impl Kind {
         }
     }
 
-    /// Type in requests and responses.
+    /// Returns type in requests and responses.
     #[must_use]
     pub fn type_url(self) -> String {
         format!("{TYPE_PREFIX}{}", self.message())
@@ -53,7 +53,7 @@ impl Kind {
         Self::ALL.into_iter().find(|kind| kind.message() == message)
     }
 
-    /// Name for logs and for people.
+    /// Returns the name for logs and status output.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -106,7 +106,7 @@ impl Resource {
     /// Encodes a resource.
     ///
     /// # Errors
-    /// When the JSON has a part that Concord does not know, which only settings of users can cause.
+    /// Fails when the JSON has a part that Concord does not know, which only settings of users can cause.
     pub fn new(kind: Kind, name: &str, json: &Json) -> Result<Self, EncodeError> {
         let bytes = Bytes::from(encode(kind.message(), json)?);
         Ok(Self { name: name.to_owned(), version: Version::of(&bytes), bytes })

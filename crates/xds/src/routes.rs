@@ -190,7 +190,7 @@ fn header_changes(changes: &Json) -> (Json, Json) {
     (added.into(), list(changes, "Remove").into())
 }
 
-/// Returns what requests with the same instance have in common.
+/// Returns the hash policy, which routes related requests to the same instance.
 fn hash_policy(policy: &Json) -> Json {
     let value = text(policy, "FieldValue");
     let mut rendered = match text(policy, "Field") {

@@ -61,7 +61,7 @@ impl Session {
     /// rejections. Call [`Session::respond`] afterwards.
     ///
     /// # Errors
-    /// When the request exceeds a limit; the stream must end then.
+    /// Fails when the request exceeds a limit; the stream must end then.
     pub fn handle(&mut self, request: DeltaDiscoveryRequest) -> Result<Vec<(Kind, String, Rejection)>, SessionError> {
         // Types that Concord does not serve have no resources, and Envoy waits for none of them.
         let Some(kind) = Kind::of(&request.type_url) else { return Ok(Vec::new()) };
@@ -139,7 +139,7 @@ impl Session {
         responses
     }
 
-    /// Envoy waits for the endpoints of a changed cluster, but does not subscribe to them again.
+    /// Resends the endpoints of a changed cluster, because Envoy waits for them without subscribing again.
     fn resend_endpoints(&mut self, clusters: &[(Resource, bool)]) {
         let Some(endpoints) = self.subscriptions.get_mut(&Kind::Endpoints) else { return };
         for (cluster, _) in clusters.iter().filter(|(_, is_update)| *is_update) {

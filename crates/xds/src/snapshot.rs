@@ -68,7 +68,7 @@ pub struct Snapshot<'a> {
     pub(crate) upstreams: Vec<Upstream>,
 }
 
-/// Returns the inputs that a proxy needs, as far as the known ones tell. Call it again whenever an input changes.
+/// Returns the inputs that a proxy needs, based on the known ones. Call it again whenever an input changes.
 #[must_use]
 pub fn wanted(proxy: &Proxy, inputs: &Inputs) -> BTreeSet<InputKey> {
     // The others follow from these.
@@ -142,7 +142,7 @@ pub fn affected(key: &InputKey) -> &'static [Kind] {
 }
 
 impl<'a> Snapshot<'a> {
-    /// Reads the inputs. What is not known yet is left out: it never makes anything reachable.
+    /// Reads the inputs. Missing ones are omitted and never make anything reachable.
     #[must_use]
     pub fn new(proxy: &'a Proxy, inputs: &'a Inputs) -> Self {
         let entries = [InputKey::ServiceDefaults, InputKey::ProxyDefaults].map(|key| inputs.json(&key));
@@ -265,8 +265,7 @@ impl<'a> Snapshot<'a> {
         is_http(self.config("protocol").as_str().unwrap_or_default())
     }
 
-    /// Returns the policy for callers of a service with these intentions, and the policy as it would be with the intentions that are
-    /// only tried, if there are any.
+    /// Returns the policy for callers of a service, and the policy including dry-run intentions if there are any.
     pub(crate) fn policies(&self, intentions: &InputKey, service: &str, is_http: bool) -> (Policy, Option<Policy>) {
         let matching = self.inputs.json(intentions);
         let Some(Ok(all)) = matching.get(service).map(Option::<Vec<Intention>>::deserialize) else {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// Name of the program, and type of the plugin in the configuration.
 pub const NAME: &str = "concord-mesh";
 
-/// Socket on which the proxy answers the plugin.
+/// Socket on which the proxy serves the plugin.
 pub const SOCKET: &str = "/run/concord-mesh/plugin.sock";
 
 /// Namespace whose pods never wait. The cluster DNS is there, which the proxies need.
@@ -35,7 +35,7 @@ pub struct PluginConfig {
 }
 
 impl PluginConfig {
-    /// Returns whether a pod takes part in the mesh, as far as its name says.
+    /// Returns whether a pod is part of the mesh, based only on its name.
     fn includes(&self, namespace: &str, pod: &str) -> bool {
         let is_own = self.cluster.split_once('/').is_some_and(|(own, cluster)| {
             own == namespace && pod.strip_prefix(cluster).is_some_and(|rest| rest.starts_with('-'))

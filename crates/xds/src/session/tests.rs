@@ -15,7 +15,7 @@ struct Stream {
     resources: BTreeMap<Kind, Vec<Resource>>,
 }
 
-/// A resource whose content depends on `content`.
+/// Creates a resource whose content depends on `content`.
 fn resource(kind: Kind, name: &str, content: &str) -> Resource {
     let field = if kind == Kind::Endpoints { "cluster_name" } else { "name" };
     let mut resource = Resource::new(kind, name, &json!({ field: format!("{name}{content}") })).unwrap();
