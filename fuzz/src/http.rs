@@ -12,7 +12,7 @@ use dns_server::{DnsServer, Freshness, Recursors};
 use hickory_proto::op::Message;
 use http::{Method, Request};
 use http_api::agent::read_definitions;
-use http_api::answer;
+use http_api::handle;
 use http_api::path::{Path, resolve_path};
 use tokio::runtime::Runtime;
 
@@ -64,7 +64,7 @@ pub(super) fn request(bytes: &[u8]) {
     let Ok(request) = request.body(Body::from(body.to_vec())) else { return };
     let world = &*WORLD;
     let answered = async {
-        let response = Box::pin(answer(State(world.agent.state.clone()), request)).await;
+        let response = Box::pin(handle(State(world.agent.state.clone()), request)).await;
         let is_json = response.headers().get("content-type").is_some_and(|kind| kind == "application/json");
         (is_json, axum::body::to_bytes(response.into_body(), RESPONSE_MAX).await.expect("a lone agent says little"))
     };

@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     /// Returns a random short history, linearizable or not, with some missing responses.
-    fn created(random: &mut SmallRng) -> Vec<Call<Op>> {
+    fn random_history(random: &mut SmallRng) -> Vec<Call<Op>> {
         let mut values = 0;
         let mut fresh = || {
             values += 1;
@@ -236,7 +236,7 @@ mod tests {
         let mut random = SmallRng::seed_from_u64(3);
         let mut good = 0;
         for _ in 0..20_000 {
-            let calls = created(&mut random);
+            let calls = random_history(&mut random);
             let verdict = is_linearizable(&calls, [None, None], step);
             assert_eq!(unexplained(&calls).is_none(), verdict, "{calls:?}");
             good += usize::from(verdict);

@@ -161,7 +161,7 @@ impl Transfers {
         self.open(TransferKind::In(sender, Arc::new(tokio::sync::Mutex::new(Some(done)))))
     }
 
-    fn way(&self, number: u64) -> Result<TransferKind, RequestError> {
+    fn kind_of(&self, number: u64) -> Result<TransferKind, RequestError> {
         let way = self.with(|open| {
             let open = open.get_mut(&number)?;
             open.used = Instant::now();
@@ -175,7 +175,7 @@ impl Transfers {
     /// # Errors
     /// Returns an error if the transfer does not exist or was interrupted.
     pub async fn pull(&self, number: u64) -> Result<Piece, RequestError> {
-        let TransferKind::Out(pieces) = self.way(number)? else {
+        let TransferKind::Out(pieces) = self.kind_of(number)? else {
             return Err(failed("the transfer is a restore and cannot be read"));
         };
         let piece = pieces.lock().await.recv().await;
@@ -191,7 +191,7 @@ impl Transfers {
     /// # Errors
     /// Returns an error if the transfer does not exist or the data could not be processed.
     pub async fn push(&self, Push { transfer, piece, .. }: Push) -> Result<(), RequestError> {
-        let TransferKind::In(pieces, done) = self.way(transfer)? else {
+        let TransferKind::In(pieces, done) = self.kind_of(transfer)? else {
             return Err(failed("the transfer is a snapshot download and accepts no data"));
         };
         let is_end = piece == Piece::End;

@@ -73,7 +73,7 @@ pub const LIST: Command = row("peering list", "List peering connections", &[FORM
 /// The row of `delete`.
 pub const DELETE: Command = row("peering delete", "Delete a peering connection", &[NAME], delete);
 
-fn needed<'p>(parsed: &'p Parsed, name: &str) -> Result<&'p str, Failure> {
+fn required_flag<'p>(parsed: &'p Parsed, name: &str) -> Result<&'p str, Failure> {
     parsed.text(name).ok_or_else(|| Failure::new(format!("Missing the required -{name} flag")))
 }
 
@@ -100,7 +100,7 @@ fn datacenter(parsed: &Parsed) -> Vec<(&'static str, &str)> {
 }
 
 fn generate_token(parsed: &Parsed) -> Outcome {
-    let (name, is_json) = (needed(parsed, "name")?, wants_json(parsed)?);
+    let (name, is_json) = (required_flag(parsed, "name")?, wants_json(parsed)?);
     let addresses = parsed.text("server-external-addresses").map(|text| text.split(',').map(str::trim).collect());
     let addresses: Vec<&str> = addresses.unwrap_or_default();
     let body = json!({"PeerName": name, "Meta": meta(parsed)?, "ServerExternalAddresses": addresses});
@@ -116,7 +116,7 @@ fn generate_token(parsed: &Parsed) -> Outcome {
 }
 
 fn establish(parsed: &Parsed) -> Outcome {
-    let (name, token) = (needed(parsed, "name")?, needed(parsed, "peering-token")?);
+    let (name, token) = (required_flag(parsed, "name")?, required_flag(parsed, "peering-token")?);
     let body = json!({"PeerName": name, "PeeringToken": token, "Meta": meta(parsed)?});
     with_agent(parsed, async |client| {
         let done = client.write_document(Method::Post, &["peering", "establish"], &datacenter(parsed), &body).await;
@@ -126,7 +126,7 @@ fn establish(parsed: &Parsed) -> Outcome {
 }
 
 fn delete(parsed: &Parsed) -> Outcome {
-    let name = needed(parsed, "name")?;
+    let name = required_flag(parsed, "name")?;
     with_agent(parsed, async |client| {
         let done = client.write_document(Method::Delete, &["peering", name], &datacenter(parsed), &Json::Null).await;
         done.map_err(|error| Failure::new(format!("Error deleting peering for {name}: {error}")))?;
@@ -136,7 +136,7 @@ fn delete(parsed: &Parsed) -> Outcome {
 
 /// Reads the peering of `-name` and prints it.
 fn print_peering(parsed: &Parsed, print: impl Fn(&Json) -> String) -> Outcome {
-    let name = needed(parsed, "name")?;
+    let name = required_flag(parsed, "name")?;
     with_agent(parsed, async |client| {
         let found = client.document(&["peering", name], &[], &query_options(parsed)).await;
         let found = found.map_err(|error| match error.status() {

@@ -92,7 +92,7 @@ pub fn read_entry(value: &Value) -> Result<ParsedEntry, EntryError> {
     let mut reading = Reading::default();
     let mut own = given.clone();
     let mut name = String::new();
-    own.retain(|key, value| match simple(key).as_str() {
+    own.retain(|key, value| match normalize_name(key).as_str() {
         "kind" | "createindex" | "modifyindex" => false,
         "namespace" | "partition" => {
             reading.value(EntryShape::Tenancy, value, key);
@@ -118,7 +118,7 @@ pub fn read_entry(value: &Value) -> Result<ParsedEntry, EntryError> {
 }
 
 /// Normalizes the spelling of a field name.
-fn simple(name: &str) -> String {
+fn normalize_name(name: &str) -> String {
     name.chars().filter(|letter| *letter != '_').map(|letter| letter.to_ascii_lowercase()).collect()
 }
 
@@ -145,7 +145,7 @@ impl Reading {
         let below = |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
         let mut done = Map::new();
         for field in fields {
-            let found = given.iter().find(|(key, _)| field.is_called(&simple(key)));
+            let found = given.iter().find(|(key, _)| field.is_called(&normalize_name(key)));
             let value = found.and_then(|(_, value)| self.value(field.shape, value, &below(field.name)));
             let rendered = match (field.show, value) {
                 (Show::Filled, value) => value.filter(|value| !is_left_out(field.shape, value)),
@@ -156,7 +156,7 @@ impl Reading {
             done.extend(rendered.map(|value| (field.name.to_owned(), value)));
         }
         let unknown = given.keys().filter(|key| {
-            let simple = simple(key);
+            let simple = normalize_name(key);
             !fields.iter().any(|field| field.is_called(&simple))
         });
         self.unknown_keys.extend(unknown.map(|key| below(key)));

@@ -118,7 +118,7 @@ fn step(host: &Host, words: &[&str], found: Vec<Interface>) -> Option<Stepped> {
             }
             .map(|first| found.into_iter().skip(first).collect()),
         ),
-        ["math", what, by] => interfaces(found.into_iter().map(|found| moved(found, what, by)).collect()),
+        ["math", what, by] => interfaces(found.into_iter().map(|found| with_offset(found, what, by)).collect()),
         ["attr" | "Attr", what] => {
             found.first().map_or(Ok(String::new()), |found| attribute(found, what)).map(Value::Text)
         }
@@ -296,7 +296,7 @@ fn attribute(found: &Interface, what: &str) -> Result<String, String> {
 
 /// Applies an offset to the address of an interface: `address +1`, `network +10` (from its first address), `network -1`
 /// (from its last) or `mask 24`.
-fn moved(mut found: Interface, what: &str, by: &str) -> Result<Interface, String> {
+fn with_offset(mut found: Interface, what: &str, by: &str) -> Result<Interface, String> {
     let number: i128 = by.parse().map_err(|_| format!("{by:?} is not a number as +1"))?;
     let network = Network::of(found.ip, found.prefix);
     let what = &*what.to_ascii_lowercase();

@@ -27,8 +27,8 @@ pub(super) fn add(ca: &mut MeshCa, settings: &CaSettings, crossed: bool, now: Sy
         pem => keys::read(pem)?,
     };
     let mut root = match settings.root_cert.as_str() {
-        "" => created(ca, &key, now, settings.root_ttl)?,
-        pem => given(&ca.cluster_id, &key, pem)?,
+        "" => self_signed(ca, &key, now, settings.root_ttl)?,
+        pem => from_config(&ca.cluster_id, &key, pem)?,
     };
     // If the new root equals an old one, it becomes active again and must be listed only once.
     ca.roots.retain(|old| old.id != root.id);
@@ -49,7 +49,7 @@ pub(super) fn add(ca: &mut MeshCa, settings: &CaSettings, crossed: bool, now: Sy
 }
 
 /// Creates a self-signed root for a key.
-fn created(ca: &mut MeshCa, key: &KeyPair, now: SystemTime, ttl: Duration) -> Result<CaRoot, CaError> {
+fn self_signed(ca: &mut MeshCa, key: &KeyPair, now: SystemTime, ttl: Duration) -> Result<CaRoot, CaError> {
     ca.last_serial += 1;
     let serial = ca.last_serial;
     let id = keys::id(key);
@@ -65,7 +65,7 @@ fn created(ca: &mut MeshCa, key: &KeyPair, now: SystemTime, ttl: Duration) -> Re
 }
 
 /// Creates a root from the configured certificate and key.
-fn given(cluster_id: &str, key: &KeyPair, pem: &str) -> Result<CaRoot, CaError> {
+fn from_config(cluster_id: &str, key: &KeyPair, pem: &str) -> Result<CaRoot, CaError> {
     let wrong = |text: &str| CaError::Settings(format!("error parsing root fingerprint: {text}"));
     let block = certificate_block(pem).ok_or_else(|| wrong("no PEM-encoded data found"))?;
     let parsed = block.parse_x509().map_err(|error| wrong(&format!("it is no certificate: {error}")))?;

@@ -74,7 +74,7 @@ impl Route {
 }
 
 /// Handles one request.
-pub async fn answer(State(state): State<Arc<HttpState>>, request: Request<Body>) -> Response {
+pub async fn handle(State(state): State<Arc<HttpState>>, request: Request<Body>) -> Response {
     let (head, body) = request.into_parts();
     if head.version == Version::HTTP_11 && !head.headers.contains_key(HOST) {
         let failure = Failure::bad_request("400 Bad Request: missing required Host header").closing();
@@ -209,7 +209,7 @@ async fn page(ui: &Ui, head: &http::request::Parts, path: &[u8]) -> Response {
     if is_way && ui.base() != "/" {
         return redirect(&head.method, ui.base().to_owned(), "");
     }
-    match ui.answer(&head.method, path, &head.headers).await {
+    match ui.handle(&head.method, path, &head.headers).await {
         Some(response) => response,
         None => plain(Ok(Reply::empty(StatusCode::NOT_FOUND))).await,
     }

@@ -33,12 +33,12 @@ pub enum SyntaxError {
     #[error("unexpected EOF")]
     Cut,
     /// A character is not allowed at its position.
-    #[error("invalid character {} {describe_position}", quoted(*.byte))]
+    #[error("invalid character {} {position}", quoted(*.byte))]
     Character {
         /// First byte of the character.
         byte: u8,
         /// Description of the position.
-        describe_position: Cow<'static, str>,
+        position: Cow<'static, str>,
     },
     /// The value is nested deeper than [`JSON_DEPTH_MAX`].
     #[error("invalid character {} exceeded max depth", quoted(*.0))]
@@ -72,11 +72,11 @@ impl<'a> Reader<'a> {
         self.text.get(self.at).copied().ok_or(SyntaxError::Cut)
     }
 
-    fn invalid<T>(&self, byte: u8, describe_position: impl Into<Cow<'static, str>>) -> Result<T, SyntaxError> {
-        Err(SyntaxError::Character { byte, describe_position: describe_position.into() })
+    fn invalid<T>(&self, byte: u8, position: impl Into<Cow<'static, str>>) -> Result<T, SyntaxError> {
+        Err(SyntaxError::Character { byte, position: position.into() })
     }
 
-    fn value(&mut self, describe_position: &'static str) -> Result<Node<'a>, SyntaxError> {
+    fn value(&mut self, position: &'static str) -> Result<Node<'a>, SyntaxError> {
         self.skip_space();
         match self.peek()? {
             b'{' => self.nested(Self::map),
@@ -86,7 +86,7 @@ impl<'a> Reader<'a> {
             b'f' => self.literal("false", Node::Bool(false)),
             b'n' => self.literal("null", Node::Null),
             b'-' | b'0'..=b'9' => self.number(),
-            byte => self.invalid(byte, describe_position),
+            byte => self.invalid(byte, position),
         }
     }
 
@@ -200,10 +200,10 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn some_digits(&mut self, describe_position: &'static str) -> Result<(), SyntaxError> {
+    fn some_digits(&mut self, position: &'static str) -> Result<(), SyntaxError> {
         let byte = self.peek()?;
         if !byte.is_ascii_digit() {
-            return self.invalid(byte, describe_position);
+            return self.invalid(byte, position);
         }
         self.digits();
         Ok(())

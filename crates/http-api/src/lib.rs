@@ -71,7 +71,7 @@ use telemetry::audit::Audit;
 use xds_server::Proxies;
 
 pub use agent::AgentContext;
-pub use dispatch::answer;
+pub use dispatch::handle;
 pub use limits::Limits;
 pub use listener::serve;
 pub use metrics_proxy::MetricsProxy;

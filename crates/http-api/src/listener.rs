@@ -42,7 +42,7 @@ pub fn serve(
     stop: CancellationToken,
 ) -> BoxFuture<'static, io::Result<()>> {
     Box::pin(async move {
-        let router = Router::new().fallback(dispatch::answer).with_state(state);
+        let router = Router::new().fallback(dispatch::handle).with_state(state);
         let waits = Timeouts { head: HEAD_WAIT, stop: STOP_WAIT };
         Server::new(router, limiter, waits, stop).run(listeners).await
     })

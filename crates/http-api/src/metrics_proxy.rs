@@ -56,7 +56,7 @@ impl MetricsProxy {
 
 /// Forwards a request of the web UI. Metrics contain the names of services and nodes, so the caller needs read access
 /// to all of them.
-pub async fn answer(call: &mut Call<'_>) -> Answer {
+pub async fn handle(call: &mut Call<'_>) -> Answer {
     let Some(metrics_proxy) = &call.state.metrics_proxy else {
         return Err(Failure::new(
             StatusCode::NOT_FOUND,

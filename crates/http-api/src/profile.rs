@@ -40,7 +40,7 @@ fn seconds(call: &Call<'_>, default: u64) -> Result<Duration, Failure> {
 }
 
 /// `GET /debug/pprof/:name`
-pub async fn answer(call: &Call<'_>) -> Answer {
+pub async fn handle(call: &Call<'_>) -> Answer {
     let is_debug = call.state.agent.debug_config["EnableDebug"] == true;
     if !is_debug && !call.state.acl_resolver.is_enabled() {
         let text = "Profiles need enable_debug = true, or ACLs and a token with operator:read";

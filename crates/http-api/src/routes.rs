@@ -124,7 +124,7 @@ pub static FAMILIES: &[(&str, &[Route])] = routes! {
         "/v1/acl/list" => { GET AclsEnabled => acl::legacy_list }
     }
     "debug" => {
-        "/debug/pprof/" => { GET Operator(Read) => profile::answer }
+        "/debug/pprof/" => { GET Operator(Read) => profile::handle }
     }
     "peering" => {
         "/v1/peering/token" => { POST PeeringEnabled => peering::generate_token }
@@ -255,7 +255,7 @@ pub static FAMILIES: &[(&str, &[Route])] = routes! {
         "/v1/internal/ui/nodes" => { GET Servers => internal::nodes }
         "/v1/internal/ui/node/" => { GET Servers => internal::node }
         "/v1/internal/ui/gateway-services-nodes/" => { GET Servers => internal::gateway }
-        "/v1/internal/ui/metrics-proxy/" => { GET Objects => metrics_proxy::answer }
+        "/v1/internal/ui/metrics-proxy/" => { GET Objects => metrics_proxy::handle }
     }
     "exported-services" => {
         "/v1/exported-services" => { GET Servers => mesh::exports::list(MeshQuery::ExportedServices) }

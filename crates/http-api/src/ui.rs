@@ -84,7 +84,7 @@ impl Ui {
 
     /// Serves a request if its decoded path is below the base path, otherwise returns `None`. API routes take
     /// precedence.
-    pub async fn answer(&self, method: &Method, path: &[u8], headers: &HeaderMap) -> Option<Response> {
+    pub async fn handle(&self, method: &Method, path: &[u8], headers: &HeaderMap) -> Option<Response> {
         let tail = path.strip_prefix(self.base.as_bytes()).filter(|_| !path.starts_with(b"/v1/"))?;
         if !matches!(*method, Method::GET | Method::HEAD) {
             let mut response = Response::new(Body::empty());
@@ -206,7 +206,7 @@ mod tests {
     }
 
     async fn send_request(ui: &Ui, method: Method, path: &str) -> Option<(u16, HeaderMap, String)> {
-        let response = ui.answer(&method, path.as_bytes(), &HeaderMap::new()).await?;
+        let response = ui.handle(&method, path.as_bytes(), &HeaderMap::new()).await?;
         let (head, body) = response.into_parts();
         let body = axum::body::to_bytes(body, usize::MAX).await.expect("a body in memory");
         Some((head.status.as_u16(), head.headers, String::from_utf8_lossy(&body).into_owned()))
@@ -232,7 +232,7 @@ mod tests {
             let (_, headers, _) = send_request(&ui, Method::GET, &format!("/ui/{name}")).await.expect("below the page");
             assert!(headers[CONTENT_TYPE].to_str().expect("text").starts_with(kind), "{name}");
             let known = HeaderMap::from_iter([(IF_NONE_MATCH, headers[ETAG].clone())]);
-            let again = ui.answer(&Method::GET, format!("/ui/{name}").as_bytes(), &known).await.expect("a file");
+            let again = ui.handle(&Method::GET, format!("/ui/{name}").as_bytes(), &known).await.expect("a file");
             assert_eq!(again.status(), StatusCode::NOT_MODIFIED);
         }
     }

@@ -163,7 +163,7 @@ impl ConnectionPool {
         }
     }
 
-    /// Closes all connections to an address. Pending calls fail with `reason` as the reason.
+    /// Closes all connections to an address. Pending calls fail with `reason`.
     pub fn close_address(&self, address: SocketAddr, reason: &str) {
         let slots: Vec<Slot> = self.with_slots(|slots| {
             let gone: Vec<Target> = slots.keys().filter(|it| it.address == address).copied().collect();

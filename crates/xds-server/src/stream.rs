@@ -6,7 +6,7 @@ use model::Token;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use xds::discovery::{DeltaDiscoveryRequest, Node};
 use xds::limits::{AUTHORIZE_INTERVAL, HANDSHAKE_TIMEOUT};
-use xds::{Inputs, Kind, Proxy, Session, Snapshot, affected, leads_to_others, wanted};
+use xds::{Inputs, Kind, Proxy, Session, Snapshot, affected, leads_to_others, required_inputs};
 
 use crate::Shared;
 use crate::follow::{Change, Followers};
@@ -118,7 +118,7 @@ impl Stream {
 
     /// Subscribes to the current inputs of the configuration.
     fn follow(&mut self) {
-        let wanted = wanted(&self.proxy, &self.inputs);
+        let wanted = required_inputs(&self.proxy, &self.inputs);
         self.inputs.retain(&wanted);
         self.is_complete = wanted.iter().all(|key| self.inputs.has(key));
         self.followers.follow(wanted);

@@ -28,4 +28,4 @@ pub use encode::EncodeError;
 pub use inputs::{ChainKey, InputKey, Inputs};
 pub use resource::{Kind, Resource, Version};
 pub use session::{Rejection, Session, SessionError};
-pub use snapshot::{Proxy, Snapshot, affected, leads_to_others, wanted};
+pub use snapshot::{Proxy, Snapshot, affected, leads_to_others, required_inputs};

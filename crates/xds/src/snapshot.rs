@@ -70,7 +70,7 @@ pub struct Snapshot<'a> {
 
 /// Returns the inputs that a proxy needs, based on the known ones. Call it again whenever an input changes.
 #[must_use]
-pub fn wanted(proxy: &Proxy, inputs: &Inputs) -> BTreeSet<InputKey> {
+pub fn required_inputs(proxy: &Proxy, inputs: &Inputs) -> BTreeSet<InputKey> {
     // The others follow from these.
     let mut first = vec![InputKey::ServiceDefaults, InputKey::ProxyDefaults];
     let mut wanted = BTreeSet::from([InputKey::Roots]);
@@ -97,7 +97,7 @@ pub fn wanted(proxy: &Proxy, inputs: &Inputs) -> BTreeSet<InputKey> {
     wanted
 }
 
-/// Returns whether the result of [`wanted`] depends on an input.
+/// Returns whether the result of [`required_inputs`] depends on an input.
 #[must_use]
 pub fn leads_to_others(key: &InputKey) -> bool {
     match key {

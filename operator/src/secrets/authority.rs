@@ -233,7 +233,7 @@ impl Leaf {
 /// Fails when the system cannot generate random numbers.
 pub fn new_authority(name: &str, life: Duration, now: i64) -> Result<Pair, rcgen::Error> {
     let key = KeyPair::generate()?;
-    let (mut params, issued, expires) = dated(name, life, now);
+    let (mut params, issued, expires) = certificate_params(name, life, now);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let certificate = params.self_signed(&key)?.pem();
@@ -245,7 +245,7 @@ fn sign(authority: &CertificateAuthority, subject: &Subject, life: Duration, now
     let issuer = Issuer::from_ca_cert_pem(&signer.certificate, KeyPair::from_pem(&signer.key)?)?;
     let key = KeyPair::generate()?;
     let left = Duration::from_secs(u64::try_from(signer.expires - now).unwrap_or_default());
-    let (dated, issued, expires) = dated(&subject.name, life.min(left), now);
+    let (dated, issued, expires) = certificate_params(&subject.name, life.min(left), now);
     let names: Vec<String> = std::iter::once(&subject.name).chain(&subject.others).cloned().collect();
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name = dated.distinguished_name;
@@ -259,7 +259,7 @@ fn sign(authority: &CertificateAuthority, subject: &Subject, life: Duration, now
     Ok(Pair { certificate, key: key.serialize_pem(), issued, expires })
 }
 
-fn dated(name: &str, life: Duration, now: i64) -> (CertificateParams, i64, i64) {
+fn certificate_params(name: &str, life: Duration, now: i64) -> (CertificateParams, i64, i64) {
     let at = |seconds: i64| SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
     let expires = now.saturating_add(i64::try_from(life.as_secs()).unwrap_or(i64::MAX));
     let mut params = CertificateParams::default();

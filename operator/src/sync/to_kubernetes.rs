@@ -135,7 +135,7 @@ mod tests {
         .expect("a row")
     }
 
-    fn created(name: &str, rows: &[CheckServiceNode]) -> Result<Option<ServiceObjects>, String> {
+    fn objects_for(name: &str, rows: &[CheckServiceNode]) -> Result<Option<ServiceObjects>, String> {
         objects(name, rows, &ToKubernetes { enabled: true, ..ToKubernetes::default() }, "sync")
     }
 
@@ -147,7 +147,7 @@ mod tests {
             row("", 5433, "warning", ""),
             row("fd00::1", 5432, "passing", ""),
         ];
-        let ServiceObjects { service, slices } = created("db", &rows).expect("fine").expect("objects");
+        let ServiceObjects { service, slices } = objects_for("db", &rows).expect("fine").expect("objects");
         let typed: Service = serde_json::from_value(service).expect("a Service");
         assert_eq!(typed.spec.and_then(|spec| spec.ports).expect("ports")[0].port, 5432);
         assert_eq!(slices.len(), 3);
@@ -161,18 +161,18 @@ mod tests {
 
     #[test]
     fn services_from_kubernetes_are_not_synchronized_back() {
-        assert_eq!(created("web", &[row("10.0.0.1", 80, "passing", "kubernetes")]), Ok(None));
+        assert_eq!(objects_for("web", &[row("10.0.0.1", 80, "passing", "kubernetes")]), Ok(None));
     }
 
     #[test]
     fn names_that_kubernetes_refuses_are_reported() {
         let rows = [row("10.0.0.1", 80, "passing", "")];
         for name in ["_x", "a.b", "a_b", "1a", "a-", &"a".repeat(64)] {
-            assert!(created(name, &rows).is_err(), "{name}");
+            assert!(objects_for(name, &rows).is_err(), "{name}");
         }
-        let own = created("Web", &rows).expect("fine").expect("objects").service;
+        let own = objects_for("Web", &rows).expect("fine").expect("objects").service;
         assert_eq!(own["metadata"]["name"], "web");
-        assert!(created("db", &[row("db.example", 80, "passing", "")]).is_err());
+        assert!(objects_for("db", &[row("db.example", 80, "passing", "")]).is_err());
     }
 
     #[test]

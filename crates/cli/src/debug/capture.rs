@@ -21,7 +21,7 @@ const SNAPSHOTS: [(&str, &str); 2] =
 const RECORDINGS: [(&str, &str); 2] = [("/debug/pprof/profile", "profile.prof"), ("/debug/pprof/trace", "trace.out")];
 
 /// Captures all targets of the job for its duration.
-pub(super) async fn everything(job: &Job, client: &Client, bundle: &mut Bundle) -> io::Result<()> {
+pub(super) async fn capture_all(job: &Job, client: &Client, bundle: &mut Bundle) -> io::Result<()> {
     for (target, path, file) in [
         ("host", "/v1/agent/host", "host.json"),
         ("agent", "/v1/agent/self", "agent.json"),

@@ -134,7 +134,7 @@ async fn follow(job: &Job, client: &Client) -> Outcome {
     let mut interrupted = signal(SignalKind::interrupt()).map_err(listening)?;
     let mut terminated = signal(SignalKind::terminate()).map_err(listening)?;
     let stopped = tokio::select! {
-        captured = capture::everything(job, client, &mut bundle) => {
+        captured = capture::capture_all(job, client, &mut bundle) => {
             captured.map_err(failed)?;
             false
         }

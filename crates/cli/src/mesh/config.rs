@@ -91,12 +91,12 @@ fn write(parsed: &Parsed) -> Outcome {
 }
 
 /// Returns the value of the required flag `-kind` or `-name`.
-fn needed<'p>(parsed: &'p Parsed, name: &str) -> Result<&'p str, Failure> {
+fn required_flag<'p>(parsed: &'p Parsed, name: &str) -> Result<&'p str, Failure> {
     parsed.text(name).ok_or_else(|| Failure::new(format!("Must specify the -{name} parameter")))
 }
 
 fn read(parsed: &Parsed) -> Outcome {
-    let (kind, name) = (needed(parsed, "kind")?, needed(parsed, "name")?);
+    let (kind, name) = (required_flag(parsed, "kind")?, required_flag(parsed, "name")?);
     let wrong = |reason: String| Failure::new(format!("Error reading config entry {kind}/{name}: {reason}"));
     kind.parse::<model::EntryKind>().map_err(|error| wrong(error.to_string()))?;
     with_agent(parsed, async |client| {
@@ -106,7 +106,7 @@ fn read(parsed: &Parsed) -> Outcome {
 }
 
 fn list(parsed: &Parsed) -> Outcome {
-    let kind = needed(parsed, "kind")?;
+    let kind = required_flag(parsed, "kind")?;
     with_agent(parsed, async |client| {
         let found = client.document(&["config", kind], &[], &query_options(parsed)).await;
         let wrong = |error| Failure::new(format!("Error listing config entries for kind {kind:?}: {error}"));
@@ -127,7 +127,7 @@ fn delete(parsed: &Parsed) -> Outcome {
                 read.map_err(|error| Failure::new(format!("Failed to decode config entry input: {error}")))?.entry;
             (entry.kind.to_string(), entry.name)
         }
-        None => (needed(parsed, "kind")?.to_owned(), needed(parsed, "name")?.to_owned()),
+        None => (required_flag(parsed, "kind")?.to_owned(), required_flag(parsed, "name")?.to_owned()),
     };
     let index = match (parsed.is_set("cas"), parsed.uint("modify-index").unwrap_or_default()) {
         (true, 0) => return Err(Failure::new("Must specify a -modify-index greater than 0 with -cas")),

@@ -112,7 +112,7 @@ fn plain(error: &dyn std::fmt::Display) -> Failure {
 }
 
 /// Returns the intentions to create, from the arguments.
-fn wanted(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
+fn from_arguments(parsed: &Parsed) -> Result<Vec<Json>, Failure> {
     if parsed.is_set("file") {
         let read = |path: &String| {
             let text = std::fs::read_to_string(path)
@@ -152,7 +152,7 @@ fn create(parsed: &Parsed) -> Outcome {
     if parsed.is_set("allow") && parsed.is_set("deny") {
         return Err(Failure::new("Only one of -allow or -deny may be specified."));
     }
-    let wanted = wanted(parsed)?;
+    let wanted = from_arguments(parsed)?;
     with_agent(parsed, async |client| {
         let mut done = String::new();
         for intention in &wanted {

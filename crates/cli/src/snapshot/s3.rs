@@ -150,7 +150,7 @@ impl Bucket {
             }
             let mut target = tokio::fs::File::create(file).await.map_err(writing)?;
             while let Some(frame) = body.frame().await {
-                let frame = frame.map_err(|error| passing(error.to_string()))?;
+                let frame = frame.map_err(|error| retryable(error.to_string()))?;
                 if let Some(bytes) = frame.data_ref() {
                     target.write_all(bytes).await.map_err(writing)?;
                 }
@@ -225,7 +225,7 @@ impl Bucket {
         let mut pauses = PAUSES.iter();
         loop {
             let tried = tokio::time::timeout(limit, attempt());
-            let late = || Err(passing(format!("no answer within {} s", limit.as_secs())));
+            let late = || Err(retryable(format!("no answer within {} s", limit.as_secs())));
             let S3Error { text, is_passing } = match tried.await.unwrap_or_else(|_| late()) {
                 Ok(done) => return Ok(done),
                 Err(failed) => failed,
@@ -243,19 +243,19 @@ impl Bucket {
     async fn open(&self, call: &Call<'_>, body: Body) -> Result<(Parts, Incoming, AbortOnDropHandle<()>), S3Error> {
         let choice = TlsChoice { server_name: String::new(), skip_verify: false };
         let tls = self.is_tls.then_some(&choice);
-        let (stream, proxy) = self.tls.connect_http(&self.host, self.port, tls).await.map_err(passing)?;
+        let (stream, proxy) = self.tls.connect_http(&self.host, self.port, tls).await.map_err(retryable)?;
         let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = handshake.map_err(|error| passing(error.to_string()))?;
+        let (mut sender, connection) = handshake.map_err(|error| retryable(error.to_string()))?;
         let driver = AbortOnDropHandle::new(tokio::spawn(async move {
             // The request reports connection errors.
             let _ = connection.await;
         }));
-        let credentials = self.credentials.get().await.map_err(passing)?;
+        let credentials = self.credentials.get().await.map_err(retryable)?;
         let mut request = self.build(call, body, &credentials).map_err(|text| S3Error { text, is_passing: false })?;
         if let Some(proxy) = proxy {
             proxy.address(&mut request);
         }
-        let response = sender.send_request(request).await.map_err(|error| passing(error.to_string()))?;
+        let response = sender.send_request(request).await.map_err(|error| retryable(error.to_string()))?;
         let (head, body) = response.into_parts();
         Ok((head, body, driver))
     }
@@ -294,14 +294,14 @@ impl Bucket {
 }
 
 /// Creates an error that can be retried.
-fn passing(text: String) -> S3Error {
+fn retryable(text: String) -> S3Error {
     S3Error { text, is_passing: true }
 }
 
 /// Returns the response body, or the error of the store.
 async fn read_body(status: StatusCode, body: Incoming) -> Result<Bytes, S3Error> {
     let response = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
-    let response = response.map_err(|error| passing(error.to_string()))?.to_bytes();
+    let response = response.map_err(|error| retryable(error.to_string()))?.to_bytes();
     if matches!(status, StatusCode::OK | StatusCode::NO_CONTENT) {
         return Ok(response);
     }

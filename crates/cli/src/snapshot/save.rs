@@ -31,14 +31,14 @@ fn run(parsed: &Parsed) -> Outcome {
     let file = super::file(parsed)?;
     let wanted = parsed.text("append-filename").unwrap_or_default();
     with_agent(parsed, async |client| {
-        let path = named(&client, Path::new(file), wanted).await?;
+        let path = with_suffixes(&client, Path::new(file), wanted).await?;
         let index = save(&client, &query_options(parsed), &path).await.map_err(Failure::new)?;
         Ok(Report::line(format!("Saved and verified snapshot to index {index}")))
     })
 }
 
 /// Inserts the values of `-append-filename` before the extension of the path.
-async fn named(client: &Client, path: &Path, wanted: &str) -> Result<PathBuf, Failure> {
+async fn with_suffixes(client: &Client, path: &Path, wanted: &str) -> Result<PathBuf, Failure> {
     if wanted.is_empty() {
         return Ok(path.to_owned());
     }

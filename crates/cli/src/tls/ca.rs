@@ -2,7 +2,7 @@
 
 use rcgen::{BasicConstraints, DnType, GeneralSubtree, IsCa, KeyUsagePurpose, NameConstraints, SanType};
 
-use super::files::{dated, key_pem, new_key, refuse_existing, save_certificate, save_key};
+use super::files::{certificate_params, key_pem, new_key, refuse_existing, save_certificate, save_key};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -44,7 +44,7 @@ fn create(parsed: &Parsed) -> Outcome {
     refuse_existing(&key_file)?;
     let failed = |error: rcgen::Error| Failure::new(format!("cannot make the authority: {error}"));
     let key = new_key()?;
-    let (mut params, serial) = dated(parsed, DAYS_DEFAULT, &key)?;
+    let (mut params, serial) = certificate_params(parsed, DAYS_DEFAULT, &key)?;
     let name = parsed.text("common-name").map_or_else(|| format!("Consul Agent CA {serial}"), str::to_owned);
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);

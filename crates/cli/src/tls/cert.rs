@@ -8,7 +8,7 @@ use rcgen::{DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurp
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject as _;
 
-use super::files::{dated, key_pem, new_key, pem, save_certificate, save_key};
+use super::files::{certificate_params, key_pem, new_key, pem, save_certificate, save_key};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -102,7 +102,7 @@ fn create(parsed: &Parsed) -> Outcome {
     let names = names(parsed, role, dc, domain)?;
     let failed = |error: rcgen::Error| Failure::new(format!("cannot make the certificate: {error}"));
     let key = new_key()?;
-    let (mut params, _) = dated(parsed, DAYS_DEFAULT, &key)?;
+    let (mut params, _) = certificate_params(parsed, DAYS_DEFAULT, &key)?;
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, format!("{}.{dc}.{domain}", role.word()));
     params.is_ca = IsCa::ExplicitNoCa;

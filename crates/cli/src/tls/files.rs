@@ -34,7 +34,11 @@ pub(super) fn new_key() -> Result<KeyPair, Failure> {
 }
 
 /// Sets the validity, serial number and key ID like Consul.
-pub(super) fn dated(parsed: &Parsed, days_default: u64, key: &KeyPair) -> Result<(CertificateParams, u128), Failure> {
+pub(super) fn certificate_params(
+    parsed: &Parsed,
+    days_default: u64,
+    key: &KeyPair,
+) -> Result<(CertificateParams, u128), Failure> {
     let days = parsed.uint("days").unwrap_or(days_default);
     if days == 0 || days > DAYS_MAX {
         return Err(Failure::new(format!("-days must be from 1 to {DAYS_MAX}, not {days}")));

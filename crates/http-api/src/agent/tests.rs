@@ -9,7 +9,7 @@ use http::{Request, StatusCode};
 
 use crate::HttpState;
 use crate::control::ControlRequest;
-use crate::dispatch::answer;
+use crate::dispatch::handle;
 use crate::standalone::StandaloneAgent;
 
 async fn send_request(state: &Arc<HttpState>, method: &str, path: &str, body: &str) -> (u16, String) {
@@ -19,7 +19,7 @@ async fn send_request(state: &Arc<HttpState>, method: &str, path: &str, body: &s
         .header("host", "localhost")
         .body(Body::from(body.to_owned()))
         .expect("a test's own request");
-    let response = answer(State(Arc::clone(state)), request).await;
+    let response = handle(State(Arc::clone(state)), request).await;
     let status = response.status().as_u16();
     let body = axum::body::to_bytes(response.into_body(), 1 << 20).await.expect("short");
     (status, String::from_utf8_lossy(&body).into_owned())

@@ -43,7 +43,7 @@ pub(crate) async fn serve(
         failures += 1;
         sleep(pause(failures)).await;
     };
-    tokio::join!(install(sockets, namespaces), answer(accept(listener), serving));
+    tokio::join!(install(sockets, namespaces), handle(accept(listener), serving));
 }
 
 /// Keeps the plugin installed and its namespaces current. Other programs may configure the network of the node again.
@@ -68,7 +68,7 @@ async fn install(sockets: &Sockets, mut namespaces: watch::Receiver<BTreeSet<Str
     }
 }
 
-async fn answer(mut requests: mpsc::Receiver<Request>, serving: &Arc<Serving>) {
+async fn handle(mut requests: mpsc::Receiver<Request>, serving: &Arc<Serving>) {
     while let Some(Request { uid, namespace, connection }) = requests.recv().await {
         let serving = Arc::clone(serving);
         tokio::spawn(async move {

@@ -163,7 +163,7 @@ impl Handler for PeerHandler {
         Box::pin(async move {
             let reply = match message::decode::<PeerCall>(&payload) {
                 Ok(call) if method == super::CALL => {
-                    answer(&local, call).await.unwrap_or_else(|error| PeerReply::Failed(error.message))
+                    handle_call(&local, call).await.unwrap_or_else(|error| PeerReply::Failed(error.message))
                 }
                 Ok(_) => PeerReply::Failed(format!("unknown method {method}: upgrade this cluster")),
                 Err(error) => PeerReply::Failed(format!("invalid message: {error}")),
@@ -173,7 +173,7 @@ impl Handler for PeerHandler {
     }
 }
 
-async fn answer(local: &Server, call: PeerCall) -> Result<PeerReply, RequestError> {
+async fn handle_call(local: &Server, call: PeerCall) -> Result<PeerReply, RequestError> {
     let action = Action::Cluster(Cluster::Peering(Box::new(PeeringRequest::Peer(call))));
     let request = Request { datacenter: String::new(), token: Default::default(), action };
     match local.call_trusted(request).await? {

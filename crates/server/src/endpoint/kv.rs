@@ -57,7 +57,7 @@ pub(super) fn prepare(view: &View, change: &KvChange, leading: &Leading<'_>) -> 
     if change.key.is_empty() && change.verb != KvVerb::DeleteTree {
         return Err(failed("Must provide key"));
     }
-    let change = dated(change, leading)?;
+    let change = with_timestamp(change, leading)?;
     if change.verb != KvVerb::Lock {
         return Ok(Some(change));
     }
@@ -74,7 +74,7 @@ pub(super) fn prepare(view: &View, change: &KvChange, leading: &Leading<'_>) -> 
 }
 
 /// Returns the change with the current time, which determines when the entry expires.
-pub(super) fn dated(change: &KvChange, leading: &Leading<'_>) -> Result<KvChange, RequestError> {
+pub(super) fn with_timestamp(change: &KvChange, leading: &Leading<'_>) -> Result<KvChange, RequestError> {
     let ttl = Duration::from_nanos(change.ttl);
     let refused = |text: String| Err(RequestError::new(ErrorKind::BadRequest, text));
     if !ttl.is_zero() && !(KEY_TTL_MIN..=KEY_TTL_MAX).contains(&ttl) {

@@ -62,8 +62,8 @@ pub fn import(peering: &Peering, exports: Exports) -> Option<Command> {
         return None;
     }
     let of_peer = |service: ImportedService| ImportedService {
-        instances: service.instances.into_iter().map(|row| named(row, &peering.name)).collect(),
-        mesh_instances: service.mesh_instances.into_iter().map(|row| named(row, &peering.name)).collect(),
+        instances: service.instances.into_iter().map(|row| with_peer_name(row, &peering.name)).collect(),
+        mesh_instances: service.mesh_instances.into_iter().map(|row| with_peer_name(row, &peering.name)).collect(),
         ..service
     };
     Some(Command::ImportServices(ImportServices {
@@ -75,7 +75,7 @@ pub fn import(peering: &Peering, exports: Exports) -> Option<Command> {
 }
 
 /// Sets the name of the peering in all parts of a row.
-fn named(mut row: CheckServiceNode, peer: &str) -> CheckServiceNode {
+fn with_peer_name(mut row: CheckServiceNode, peer: &str) -> CheckServiceNode {
     peer.clone_into(&mut Arc::make_mut(&mut row.node).peer_name);
     peer.clone_into(&mut Arc::make_mut(&mut row.service).peer_name);
     for check in &mut row.checks {

@@ -102,7 +102,7 @@ pub fn monitor(level: &str, json: bool) -> Result<Option<Monitor>, UnknownLevel>
 
 /// Updates the global filter to the most verbose level of the log and its monitors.
 fn refresh(running: &Running) {
-    let wanted = Filter(running.output.wanted());
+    let wanted = Filter(running.output.max_level());
     // Fails only if the subscriber is gone, and then there is nothing to filter.
     let _ = running.filter.modify(|filter| *filter = wanted);
 }

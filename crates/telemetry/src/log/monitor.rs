@@ -59,7 +59,7 @@ impl Monitors {
     }
 
     /// Returns the most verbose level of all streams, and removes closed ones.
-    pub(super) fn wanted(&self) -> Option<Verbosity> {
+    pub(super) fn max_level(&self) -> Option<Verbosity> {
         let mut watchers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         watchers.retain(|watcher| !watcher.lines.is_closed());
         watchers.iter().map(|watcher| watcher.verbosity).max()

@@ -55,9 +55,9 @@ impl Output {
     }
 
     /// Returns the most verbose level of the log and its monitors.
-    pub(super) fn wanted(&self) -> Verbosity {
+    pub(super) fn max_level(&self) -> Verbosity {
         let own = self.verbosity();
-        self.monitors.wanted().map_or(own, |watched| watched.max(own))
+        self.monitors.max_level().map_or(own, |watched| watched.max(own))
     }
 }
 
