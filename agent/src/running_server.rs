@@ -22,7 +22,7 @@ use server_runtime::datacenters::Datacenters;
 use server_runtime::leader::{self, LeaderContext};
 use server_runtime::peering::listener::{PeerListener, ProxyConnection};
 use server_runtime::replication::Replicator;
-use server_runtime::server::{Server, Service};
+use server_runtime::server::{RpcHandler, Server};
 use server_runtime::sessions::SessionClocks;
 use telemetry::Gauge;
 use tokio::sync::mpsc;
@@ -105,7 +105,7 @@ impl RunningServer {
             per_address_max: config.limits.rpc_max_conns_per_client as usize,
             handshake_timeout: config.tls.internal_rpc.handshake_timeout,
         };
-        let listener = Listener::start(bind, id, admission, Service(local.clone())).await?;
+        let listener = Listener::start(bind, id, admission, RpcHandler(local.clone())).await?;
         let peer_listener = PeerListener::start(peer_sockets, &local, proxies)?;
         Ok(Self { raft, local, listener, peer_listener })
     }

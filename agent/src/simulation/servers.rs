@@ -14,7 +14,7 @@ use raft::settings::RaftSettings;
 use rpc::directory::{Directory, KnownServer};
 use rpc::pool::ConnectionPool;
 use server_runtime::membership::MembershipManager;
-use server_runtime::server::{Server, Service};
+use server_runtime::server::{RpcHandler, Server};
 use server_runtime::sessions::SessionClocks;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -102,7 +102,7 @@ async fn serve(server: usize, address: SocketAddr, plan: Plan) {
     };
     let local = Server::new("dc1", raft.clone(), pool, directory).with_sessions(SessionClocks::new(TTL_MIN));
     let local = Arc::new(local);
-    world::with(|world| world.listen(server, id_of(server), address, Service(local.clone())));
+    world::with(|world| world.listen(server, id_of(server), address, RpcHandler(local.clone())));
     let observer = local.clone();
     tokio::spawn(async move { observer.sessions().observe_lock_delays(observer.raft().reader()).await });
     tokio::spawn(lead(local.clone()));
@@ -192,7 +192,7 @@ fn gossip() {
         let others: Vec<usize> = all().collect();
         let known: Vec<KnownServer> = others.into_iter().filter_map(|other| opinion(observer, other)).collect();
         world::on_machine(observer, move || {
-            if let Some(Service(local)) = world::with(|world| world.service(observer)) {
+            if let Some(RpcHandler(local)) = world::with(|world| world.service(observer)) {
                 local.directory().update_from_gossip(known);
                 local.directory().remember();
             }

@@ -18,7 +18,7 @@ use rand::{Rng as _, SeedableRng as _};
 use rpc::connection::CallError;
 use rpc::listener::Handler as _;
 use rpc::pool::Target;
-use server_runtime::server::Service;
+use server_runtime::server::RpcHandler;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
@@ -63,7 +63,7 @@ struct Machine {
     stopped_until: u64,
     address: Option<SocketAddr>,
     id: uuid::Uuid,
-    service: Option<Service>,
+    service: Option<RpcHandler>,
 }
 
 struct Event {
@@ -208,7 +208,7 @@ impl World {
     }
 
     /// Returns the server of a machine, once it is running.
-    pub fn service(&self, machine: usize) -> Option<Service> {
+    pub fn service(&self, machine: usize) -> Option<RpcHandler> {
         self.machines[machine].service.clone()
     }
 
@@ -218,7 +218,7 @@ impl World {
     }
 
     /// Starts to serve requests.
-    pub fn listen(&mut self, machine: usize, id: uuid::Uuid, address: SocketAddr, service: Service) {
+    pub fn listen(&mut self, machine: usize, id: uuid::Uuid, address: SocketAddr, service: RpcHandler) {
         let it = &mut self.machines[machine];
         (it.id, it.address, it.service) = (id, Some(address), Some(service));
     }

@@ -124,7 +124,12 @@ const TRACED: [u8; 8] = *b"\0traced\0";
 /// the trailing bytes.
 #[must_use]
 pub fn encode_request(request: &Request) -> Bytes {
-    let payload = encode(request);
+    with_trace(encode(request))
+}
+
+/// Appends the current trace context, if any, to an encoded request.
+#[must_use]
+pub fn with_trace(payload: Bytes) -> Bytes {
     let Some(TraceContext { trace, span }) = traces::current() else { return payload };
     [&payload[..], &trace.to_le_bytes(), &span.to_le_bytes(), &TRACED].concat().into()
 }

@@ -16,7 +16,7 @@ use rpc::directory::Directory;
 use rpc::listener::{Admission, Listener};
 use rpc::pool::ConnectionPool;
 use server::request::{Action, KvChange, KvVerb, Request, Write};
-use server_runtime::server::{Server, Service};
+use server_runtime::server::{RpcHandler, Server};
 use tokio::net::TcpListener;
 use uuid::Uuid;
 
@@ -34,7 +34,7 @@ async fn start(dir: &std::path::Path) -> Result<BenchServer> {
     let settings = RaftSettings::new(id, id.to_string().into(), address, Some(dir.join(id.to_string())));
     let raft = RaftNode::start(settings, state::Store::new(), directory.clone(), pool.clone()).await?;
     let local = Arc::new(Server::new("dc1", raft, pool, directory));
-    let listener = Listener::run(socket, id, Admission::default(), Service(local.clone()))?;
+    let listener = Listener::run(socket, id, Admission::default(), RpcHandler(local.clone()))?;
     Ok(BenchServer { local, itself: NewServer { id, name: id.to_string().into(), address }, _listener: listener })
 }
 

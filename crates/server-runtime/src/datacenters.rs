@@ -362,6 +362,6 @@ impl crate::server::Server {
         token: model::Token,
         action: Action,
     ) -> Result<Response, RequestError> {
-        self.answer(Request { datacenter: datacenter.to_owned(), token, action }).await
+        self.route(Request { datacenter: datacenter.to_owned(), token, action }, None).await
     }
 }

@@ -248,7 +248,7 @@ impl Server {
     /// See [`Server::call`].
     pub async fn call_trusted(&self, mut request: Request) -> Result<Response, RequestError> {
         request.token = self.own_token();
-        self.answer(request).await
+        self.route(request, None).await
     }
 
     /// Executes an internal request of the leader's tasks. It is never forwarded, because the decision of a former
@@ -330,12 +330,18 @@ impl Server {
     ///
     /// # Errors
     /// Returns the error with the exact text for the client.
-    pub async fn call(&self, request: Request) -> Result<Response, RequestError> {
-        self.rates.before_answering(&request)?;
-        self.answer(request).await
+    pub fn call(&self, request: Request) -> impl Future<Output = Result<Response, RequestError>> {
+        self.call_encoded(request, None)
     }
 
-    pub(super) async fn answer(&self, request: Request) -> Result<Response, RequestError> {
+    /// Like [`Server::call`]. A follower sends `encoded` to the leader instead of encoding the request again.
+    async fn call_encoded(&self, request: Request, encoded: Option<&Bytes>) -> Result<Response, RequestError> {
+        self.rates.before_answering(&request)?;
+        self.route(request, encoded).await
+    }
+
+    /// Executes a request without rate limits: locally, on the leader or in another datacenter.
+    pub(super) async fn route(&self, request: Request, encoded: Option<&Bytes>) -> Result<Response, RequestError> {
         metrics::received(&request);
         acl::check_enabled(self.guard.settings(), &request.action)?;
         if !self.is_for_us(&request) {
@@ -357,7 +363,7 @@ impl Server {
             let leader = leadership.borrow_and_update().clone();
             let tried = match &leader.leader {
                 _ if leader.is_local => self.try_as_leader(&request).await,
-                Some((id, _)) => self.try_at_leader(id, &request).await,
+                Some((id, _)) => self.try_at_leader(id, &request, encoded).await,
                 None => Attempt::Retry,
             };
             if let Attempt::Done(response) = tried {
@@ -646,13 +652,14 @@ impl Server {
         }
     }
 
-    async fn try_at_leader(&self, leader: &ServerId, request: &Request) -> Attempt {
+    async fn try_at_leader(&self, leader: &ServerId, request: &Request, encoded: Option<&Bytes>) -> Attempt {
         let Some(address) = self.directory.address(leader) else { return Attempt::Retry };
         let target =
             Target { address, server: Uuid::parse_str(leader).ok(), connection_kind: ConnectionKind::Requests };
         let (limit, may_repeat) = (message::time_limit(request), message::is_read(request));
         let span = Span::part("rpc", Kind::Client);
-        let payload = span.run(async { message::encode_request(request) }).await;
+        let payload =
+            span.run(async { message::with_trace(encoded.cloned().unwrap_or_else(|| message::encode(request))) }).await;
         let reply = self.pool.call(target, Method::Forwarded as u8, payload, limit).await;
         match span.end_with(reply) {
             Ok(reply) => match message::decode_response(&reply) {
@@ -691,9 +698,9 @@ fn failed(text: String) -> RequestError {
 
 /// RPC handler of a server. Clones share it.
 #[derive(Clone)]
-pub struct Service(pub Arc<Server>);
+pub struct RpcHandler(pub Arc<Server>);
 
-impl rpc::listener::Handler for Service {
+impl rpc::listener::Handler for RpcHandler {
     fn is_for_servers(&self, method: u8) -> bool {
         Method::from_byte(method).is_some_and(Method::is_for_servers)
     }
@@ -705,8 +712,10 @@ impl rpc::listener::Handler for Service {
             match (connection_kind, method) {
                 (ConnectionKind::Requests, Some(Method::Request)) => match message::decode_request(&payload) {
                     Ok((request, trace)) => {
+                        // A traced payload ends with the caller's span, which must not reach the leader.
+                        let encoded = trace.is_none().then_some(&payload);
                         let span = Span::of_call(trace, "rpc");
-                        let response = span.run(server.call(request)).await;
+                        let response = span.run(server.call_encoded(request, encoded)).await;
                         message::encode(&span.end_with(response))
                     }
                     Err(error) => unreadable(&error),

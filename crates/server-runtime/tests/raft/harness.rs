@@ -15,7 +15,7 @@ use rpc::pool::ConnectionPool;
 use server::request::{
     Action, Answer, Body, Consistency, KvChange, KvVerb, Query, ReadOptions, Request, RequestError, Response, Write,
 };
-use server_runtime::server::{Server, Service};
+use server_runtime::server::{RpcHandler, Server};
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
@@ -58,7 +58,7 @@ impl TestServer {
         settings.multiplier = options.multiplier.unwrap_or(settings.multiplier);
         let raft = RaftNode::start(settings, state::Store::new(), directory.clone(), pool.clone()).await.unwrap();
         let local = Arc::new(Server::new("dc1", raft.clone(), pool, directory.clone()));
-        let listener = Listener::run(socket, id, Admission::default(), Service(local.clone())).unwrap();
+        let listener = Listener::run(socket, id, Admission::default(), RpcHandler(local.clone())).unwrap();
         Self { id, address, directory, backend: Backend::new(local.clone()), local, raft, _listener: listener }
     }
 
