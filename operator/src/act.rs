@@ -10,7 +10,7 @@ use thiserror::Error;
 use crate::api_error;
 use crate::cluster::fetch::Observed;
 use crate::cluster::plan::Action;
-use crate::connect::{ConnectError, client_of, connect};
+use crate::connect::{ConnectError, LazyClient, client_of};
 use crate::events::Reason;
 
 /// Error of an action.
@@ -40,6 +40,7 @@ impl ActError {
 /// Fails when the action cannot be executed; the next reconciliation retries it.
 pub async fn act(
     kube: &Client,
+    consul: &LazyClient<'_>,
     names: &Names,
     observed: &Observed,
     token: &Token,
@@ -54,7 +55,7 @@ pub async fn act(
             (Reason::ServerRestarted, format!("restarting {}", pods.join(", ")))
         }
         Action::TransferLeader { to } => {
-            connect(kube, names).await?.raft_transfer_leader(to.as_deref()).await?;
+            consul.get().await?.raft_transfer_leader(to.as_deref()).await?;
             let from = observed.leader().unwrap_or("the leader");
             (Reason::LeadershipTransferred, format!("{from} transfers leadership"))
         }
@@ -63,7 +64,7 @@ pub async fn act(
             (Reason::ServerLeaves, format!("{pod} leaves, because the number of servers was reduced"))
         }
         Action::RemovePeer { id } => {
-            let consul = connect(kube, names).await?;
+            let consul = consul.get().await?;
             consul.raft_remove_peer(&client::PeerToRemove::Id(id.clone()), "").await?;
             (
                 Reason::PeerRemoved,

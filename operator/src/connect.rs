@@ -7,6 +7,7 @@ use kube::api::{Api, ListParams};
 use model::Token;
 use operator_api::names::{Names, PORT_HTTP};
 use thiserror::Error;
+use tokio::sync::OnceCell;
 
 /// Key of the token in its Secret.
 pub const TOKEN_KEY: &str = "token";
@@ -25,6 +26,28 @@ pub enum ConnectError {
     /// The address or the token is invalid.
     #[error("cannot connect to the cluster: {0}")]
     Address(#[from] client::AddressError),
+}
+
+/// Client for one reconciliation, which connects when it is first needed.
+pub struct LazyClient<'a> {
+    kube: &'a kube::Client,
+    names: &'a Names,
+    client: OnceCell<client::Client>,
+}
+
+impl<'a> LazyClient<'a> {
+    /// Creates a client without sending requests.
+    pub fn new(kube: &'a kube::Client, names: &'a Names) -> Self {
+        Self { kube, names, client: OnceCell::new() }
+    }
+
+    /// Returns the client.
+    ///
+    /// # Errors
+    /// See [`connect`]. The next call tries again.
+    pub async fn get(&self) -> Result<&client::Client, ConnectError> {
+        self.client.get_or_try_init(|| connect(self.kube, self.names)).await
+    }
 }
 
 /// Returns a client for a ready server of the cluster. It uses the management token, if there is one.

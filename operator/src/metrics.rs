@@ -24,7 +24,7 @@ pub struct Metrics(Mutex<BTreeMap<(&'static str, String), f64>>);
 
 impl Metrics {
     /// Records a finished reconciliation.
-    pub fn reconcile_once(&self, is_ok: bool, time: Duration) {
+    pub fn record_reconciliation(&self, is_ok: bool, time: Duration) {
         self.add("concord_operator_passes_total", if is_ok { "ok" } else { "error" }, 1.0);
         self.add("concord_operator_pass_seconds_total", "", time.as_secs_f64());
     }
@@ -76,8 +76,8 @@ mod tests {
     #[test]
     fn metrics_are_in_the_prometheus_format() {
         let metrics = Metrics::default();
-        metrics.reconcile_once(true, Duration::from_millis(500));
-        metrics.reconcile_once(true, Duration::from_millis(250));
+        metrics.record_reconciliation(true, Duration::from_millis(500));
+        metrics.record_reconciliation(true, Duration::from_millis(250));
         metrics.leads(true);
         let text = metrics.text();
         assert!(text.contains("# TYPE concord_operator_passes_total counter\n"), "{text}");

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::cluster::fetch::Observed;
-use crate::controller::{Context, OWNERSHIP_INTERVAL};
+use crate::context::{Context, OWNERSHIP_INTERVAL};
 use crate::{finalizers, secrets};
 
 /// Finalizer that earlier versions set.

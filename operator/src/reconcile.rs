@@ -1,8 +1,7 @@
-//! Reconciliation of one cluster: fetch, validate, build, apply, plan, update the status, act.
+//! Reconciliation of one cluster: validate, ensure secrets, fetch, build, apply, plan, write the status, act.
 
 use std::time::Duration;
 
-use client::KeyChange;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, Patch, PatchParams};
 use kube::{Resource, ResourceExt};
@@ -21,17 +20,16 @@ use crate::cluster::plan::{Action, Plan, PlanSpec, PlanState, plan, time_seconds
 use crate::cluster::request::Request;
 use crate::cluster::status::{Outcome, failed, is_true, status};
 use crate::cluster::validate::validate;
-use crate::connect::{connect, management_token};
-use crate::controller::{Context, FAILURE_GRACE, ReconcileError};
+use crate::connect::{LazyClient, management_token};
+use crate::context::{Context, FAILURE_GRACE, ReconcileError};
 use crate::events::Reason;
 use crate::ownership::{own_data, release};
 use crate::removed_nodes::find_departed;
 use crate::resources::context::REQUEUE_FAILED;
-use crate::secrets::gossip::{KeyStep, next as next_key};
 use crate::secrets::shared::take_over;
 use crate::secrets::{SecretError, SecretValues, Store, StoredSecrets, acl};
 use crate::volumes::grow;
-use crate::{dns, host_path};
+use crate::{dns, gossip_rotation, host_path};
 
 /// Requeue delay of clusters that are not ready, if no event arrives earlier.
 const REQUEUE_WORKING: Duration = Duration::from_millis(500);
@@ -62,7 +60,7 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
         }
     };
     let stored = match Box::pin(ensure_secrets(context, cluster, &names, request.as_ref(), now)).await {
-        Err(error) if error.is_for_people() => {
+        Err(error) if error.needs_user_action() => {
             outcome.problems.push(error.to_string());
             StoredSecrets::default()
         }
@@ -71,6 +69,7 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
     outcome.certificates_expire = stored.expires;
     let token = &stored.material.management;
     let mut observed = Box::pin(fetch(&context.client, &context.ids, &names, token)).await?;
+    let consul = LazyClient::new(&context.client, &names);
     let mut decided = Plan { memory: memory.clone(), ..Plan::default() };
     if outcome.problems.is_empty() {
         release(context, cluster).await?;
@@ -79,10 +78,12 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
         Box::pin(ensure_objects(context, cluster, &memory, &stored.material, &mut observed, &mut outcome)).await?;
         outcome.core_dns = ensure_core_dns(context, cluster, &observed).await;
         if !cluster.spec.hibernate {
-            outcome.acl = ensure_acl(context, cluster, &names, &observed, &stored).await;
+            outcome.acl = ensure_acl(context, cluster, &consul, &observed, &stored).await;
             decided = plan(&PlanSpec::of(cluster, request.clone(), now), &observed, &memory, now);
-            Box::pin(ensure_gossip_key(context, cluster, &stored, request.as_ref(), &mut decided, now)).await?;
-            remove_departed(context, cluster, &observed).await;
+            finish_rotation(&stored, request.as_ref(), &mut decided, now);
+            Box::pin(gossip_rotation::advance(context, cluster, &consul, &stored, request.as_ref(), &mut decided))
+                .await?;
+            remove_departed(context, cluster, &consul, &observed).await;
         }
         outcome.gossip_since = stored.material.gossip.as_ref().map(|keys| keys.since.clone());
     }
@@ -93,7 +94,7 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
     if !report(context, cluster, &new).await? {
         return Ok(REQUEUE_WORKING);
     }
-    Box::pin(carry_out(context, cluster, &observed, token, &decided.action)).await;
+    Box::pin(execute(context, cluster, &consul, &observed, token, &decided.action)).await;
     let is_quiet = is_true(&new, "Ready") && new.operation.is_none();
     Ok(match is_quiet || cluster.spec.hibernate {
         true => REQUEUE_READY,
@@ -164,14 +165,14 @@ async fn client_data(context: &Context, input: &Input<'_>) -> Option<Result<(), 
 
 /// Removes the client agents of deleted nodes from the cluster. Each must be found twice, because its pod may be
 /// restarting.
-async fn remove_departed(context: &Context, cluster: &ConsulCluster, observed: &Observed) {
+async fn remove_departed(context: &Context, cluster: &ConsulCluster, consul: &LazyClient<'_>, observed: &Observed) {
     const KEY: &str = "departed agents";
     if observed.raft.is_none() || !context.is_due(KEY, cluster, DEPARTED_INTERVAL) {
         return;
     }
     let names = Names::of(cluster);
-    let Ok(consul) = connect(&context.client, &names).await else { return };
-    let found = match find_departed(&context.client, &names, &consul).await {
+    let Ok(consul) = consul.get().await else { return };
+    let found = match find_departed(&context.client, &names, consul).await {
         Ok(found) => found,
         Err(error) => return tracing::debug!("cannot search for client agents of removed nodes: {error}"),
     };
@@ -190,8 +191,15 @@ async fn remove_departed(context: &Context, cluster: &ConsulCluster, observed: &
 
 /// Executes the planned action. A failure is reported in the status, and the next reconciliation plans the action
 /// again.
-async fn carry_out(context: &Context, cluster: &ConsulCluster, observed: &Observed, token: &Token, action: &Action) {
-    let result = act(&context.client, &Names::of(cluster), observed, token, action).await;
+async fn execute(
+    context: &Context,
+    cluster: &ConsulCluster,
+    consul: &LazyClient<'_>,
+    observed: &Observed,
+    token: &Token,
+    action: &Action,
+) {
+    let result = act(&context.client, consul, &Names::of(cluster), observed, token, action).await;
     let lasts = context.has_lasted("action", cluster, result.is_err(), FAILURE_GRACE);
     let mut failure = Vec::new();
     match result {
@@ -219,7 +227,7 @@ async fn missing_pods(
 ) -> kube::Result<Vec<String>> {
     let (spec, clients) = (&cluster.spec, &observed.clients);
     let size = memory.size_or(spec.server.replicas);
-    let has_servers = i32::try_from(observed.well()).is_ok_and(|count| count >= size);
+    let has_servers = i32::try_from(observed.healthy_count()).is_ok_and(|count| count >= size);
     let has_clients = !spec.client.enabled || (clients.desired > 0 && clients.ready >= clients.desired);
     let has_mesh = !spec.mesh.enabled || observed.mesh.ready >= observed.mesh.desired.max(1);
     if spec.hibernate || (has_servers && has_clients && has_mesh) {
@@ -304,7 +312,7 @@ async fn ensure_core_dns(
 async fn ensure_acl(
     context: &Context,
     cluster: &ConsulCluster,
-    names: &Names,
+    consul: &LazyClient<'_>,
     observed: &Observed,
     stored: &StoredSecrets,
 ) -> Option<Result<(), String>> {
@@ -319,76 +327,24 @@ async fn ensure_acl(
     if is_current && is_true(&old, "ACLReady") && !context.is_due("acl", cluster, ACL_INTERVAL) {
         return Some(Ok(()));
     }
-    let client = match connect(&context.client, names).await {
+    let client = match consul.get().await {
         Ok(client) => client,
         Err(error) => return Some(Err(error.to_string())),
     };
     if cluster.spec.federation.follows() {
-        return Some(acl::arrived(&client).await);
+        return Some(acl::arrived(client).await);
     }
-    let stored = acl::ensure(&client, &stored.material.agent, cluster.spec.acl.anonymous).await;
-    Some(stored.map_err(|error| error.to_string()))
+    let result = acl::ensure(client, &stored.material.agent, cluster.spec.acl.anonymous).await;
+    Some(result.map_err(|error| error.to_string()))
 }
 
-/// Executes the next step of a gossip key rotation, and completes requests to rotate keys and certificates.
-async fn ensure_gossip_key(
-    context: &Context,
-    cluster: &ConsulCluster,
-    stored: &StoredSecrets,
-    request: Option<&Request>,
-    decided: &mut Plan,
-    now: i64,
-) -> Result<(), ReconcileError> {
-    let names = &Names::of(cluster);
-    let is_free = decided.action == Action::None && decided.memory.operation.is_none();
+/// Completes a request to rotate keys or certificates once all agents use the new ones.
+fn finish_rotation(stored: &StoredSecrets, request: Option<&Request>, decided: &mut Plan, now: i64) {
     if let Some(request) = request.filter(|_| stored.is_fulfilled && decided.finished.is_none()) {
         let message = "all agents use the new keys or certificates".to_owned();
         let (id, finished_at) = (request.id.clone(), time_text(now));
         decided.finished = Some(RequestResult { id, succeeded: true, message, finished_at });
     }
-    let Some(keys) = stored.material.gossip.as_ref().filter(|_| !cluster.spec.federation.follows()) else {
-        return Ok(());
-    };
-    let is_changing = !keys.others().is_empty();
-    let is_ready = cluster.status.as_ref().is_some_and(|status| is_true(status, "Ready"));
-    if !(is_changing || stored.new_key.is_some() && is_free && is_ready) {
-        return Ok(());
-    }
-    let client = match connect(&context.client, names).await {
-        Ok(client) => client,
-        Err(error) => {
-            tracing::debug!("the gossip key rotation is delayed: {error}");
-            return Ok(());
-        }
-    };
-    let pools = if is_changing { client.keyring(0, false).await.unwrap_or_default() } else { Vec::new() };
-    let step = match next_key(keys, stored.new_key.as_deref(), &pools, &time_text(now)) {
-        KeyStep::Done => return Ok(()),
-        KeyStep::Wait => "AwaitServers",
-        KeyStep::Write(mut written) => {
-            if !is_changing {
-                written.by = request.map(|request| request.id.clone()).unwrap_or_default();
-                context.publish(cluster, Reason::GossipKeyRotation, "started to rotate the gossip key").await;
-            }
-            Store::new(&context.client, names).write_gossip(&written).await?;
-            "WriteSecret"
-        }
-        KeyStep::Change(change, key) => {
-            if let Err(error) = client.change_keyring(change, &key, 0).await {
-                // Also logged when only one member did not respond; the next reconciliation retries.
-                tracing::info!("the gossip key rotation waits for members: {error}");
-            }
-            match change {
-                KeyChange::Install => "Install",
-                KeyChange::Use => "Use",
-                KeyChange::Remove => "Remove",
-            }
-        }
-    };
-    if is_free {
-        decided.operate("RotateGossipKey", step, cluster.status.as_ref().and_then(|old| old.operation.as_ref()), now);
-    }
-    Ok(())
 }
 
 /// Writes the status if it changed, and publishes events for important changes. Returns false if the cluster changed in

@@ -61,7 +61,7 @@ impl Observed {
     }
 
     /// Returns the number of server pods that are ready and not being deleted.
-    pub fn well(&self) -> usize {
+    pub fn healthy_count(&self) -> usize {
         self.pods.iter().filter(|pod| pod.ready && !pod.terminating).count()
     }
 }

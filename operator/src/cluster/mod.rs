@@ -1,4 +1,4 @@
-//! Steps to reconcile one cluster: fetch -> validate -> build -> plan -> apply -> status.
+//! Steps to reconcile one cluster. [`crate::reconcile`] runs them in order.
 
 pub mod apply;
 pub mod build;

@@ -61,7 +61,7 @@ pub fn status(
         recovery: memory.recovery.clone(),
         certificates_expire: outcome.certificates_expire.map(time_text),
         gossip_key_since: outcome.gossip_since.clone(),
-        servers_ready: format!("{}/{}", observed.well(), spec.server.replicas),
+        servers_ready: format!("{}/{}", observed.healthy_count(), spec.server.replicas),
         clients_ready: if spec.client.enabled {
             format!("{}/{}", observed.clients.ready, observed.clients.desired)
         } else {
@@ -261,7 +261,7 @@ impl StatusInputs<'_> {
     fn ready(&self) -> ConditionUpdate {
         let (spec, observed, outcome) = (&self.cluster.spec, self.observed, self.outcome);
         let replicas = spec.server.replicas;
-        let (voters, well) = (observed.voters(), observed.well());
+        let (voters, well) = (observed.voters(), observed.healthy_count());
         let as_many = |count: usize| i32::try_from(count).is_ok_and(|count| count == replicas);
         if spec.hibernate {
             return (false, "Hibernated", "spec.hibernate is set".to_owned());

@@ -265,8 +265,8 @@ mod tests {
             let order = order(Action::Restart, None);
             let mut deleted = Vec::new();
             let mut back = std::collections::BTreeMap::new();
-            for reconcile_once in 0..1000 {
-                view.now = 200 + reconcile_once;
+            for round in 0..1000 {
+                view.now = 200 + round;
                 let ready: Vec<usize> = back.iter().filter(|(_, at)| **at <= view.now).map(|(n, _)| *n).collect();
                 for number in ready {
                     back.remove(&number);
@@ -277,7 +277,7 @@ mod tests {
                         let number = view.pods.iter().position(|pod| pod.uid == uid).expect("a pod that is there");
                         prop_assert!(back.is_empty(), "{name} was stopped while another was away");
                         let pod = &mut view.pods[number];
-                        *pod = ServerPod { uid: format!("{name}.{reconcile_once}"), created: view.now, ready_since: None, ..pod.clone() };
+                        *pod = ServerPod { uid: format!("{name}.{round}"), created: view.now, ready_since: None, ..pod.clone() };
                         back.insert(number, view.now + returns[deleted.len() % returns.len()]);
                         deleted.push(number);
                     }

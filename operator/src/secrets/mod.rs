@@ -85,7 +85,7 @@ pub enum SecretError {
 
 impl SecretError {
     /// Reports whether a user must resolve the error.
-    pub fn is_for_people(&self) -> bool {
+    pub fn needs_user_action(&self) -> bool {
         matches!(self, Self::Missing { .. } | Self::NotCopied { .. } | Self::NotShared(_))
     }
 }

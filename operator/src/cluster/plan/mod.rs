@@ -239,7 +239,7 @@ impl PlanInputs<'_> {
     /// Reports whether all requested servers exist, vote and are ready.
     fn all_well(&self) -> bool {
         let size = usize::try_from(self.memory.size).unwrap_or_default();
-        self.observed.leader().is_some() && self.observed.well() == size && self.observed.voters() >= size
+        self.observed.leader().is_some() && self.observed.healthy_count() == size && self.observed.voters() >= size
     }
 
     /// Reports whether all servers have been healthy for [`SETTLED_SECONDS`].

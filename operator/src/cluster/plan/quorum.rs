@@ -97,5 +97,5 @@ fn start_over(inputs: &PlanInputs<'_>) -> Option<Step> {
 /// Replaces a server if none is ready, because the template never worked.
 fn broken_template(inputs: &PlanInputs<'_>) -> Option<Step> {
     let outdated = update::outdated(inputs);
-    (inputs.observed.well() == 0).then(|| outdated.first().map(|pod| update::restart(pod)))?
+    (inputs.observed.healthy_count() == 0).then(|| outdated.first().map(|pod| update::restart(pod)))?
 }
