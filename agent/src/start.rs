@@ -459,7 +459,7 @@ fn start_interfaces(
         domain: config.domain.clone(),
         node_name: NodeName::new(&config.node_name),
         cache: Arc::new(ResponseCache::default()),
-        executions: QueryCache::default(),
+        query_cache: QueryCache::default(),
         use_cache: config.http.use_cache,
         discovery_stale_ms_max: match config.discovery_max_stale {
             std::time::Duration::ZERO => None,

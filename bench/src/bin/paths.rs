@@ -82,11 +82,11 @@ impl Fixture {
     /// Reads without blocking.
     fn read(&self, query: &Query, form: Form) -> Body {
         let token = Token::default();
-        let who = Requester { guard: &self.guard, token: &token, now: Timestamp::default };
+        let requester = Requester { guard: &self.guard, token: &token, now: Timestamp::default };
         let options = ReadOptions { form, ..ReadOptions::default() };
         let reader = self.store.reader();
         let reading =
-            read(&reader, &self.shared, who, &options, query.clone(), 0, |_: Duration| std::future::pending());
+            read(&reader, &self.shared, requester, &options, query.clone(), 0, |_: Duration| std::future::pending());
         match pin!(reading).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Ok(reading)) => reading.body,
             Poll::Ready(Err(error)) => unreachable!("the question is right: {error:?}"),

@@ -41,7 +41,7 @@ pub struct Freshness {
 #[derive(Default)]
 pub(super) struct Caches {
     answers: ResponseCache,
-    executions: QueryCache,
+    query_cache: QueryCache,
     choices: ShuffleCache,
 }
 
@@ -214,9 +214,9 @@ impl DnsServer {
     async fn execute(&self, context: Context<'_>, datacenter: &str, name: &str) -> Result<Draft, Failure> {
         let subnet = context.question.edns.as_ref().and_then(|edns| edns.client_subnet.as_ref()?.network());
         let ip = subnet.or(context.client).map(|ip| ip.to_canonical().to_string()).unwrap_or_default();
-        let asker = QuerySource { near: String::new(), agent: self.node.clone(), ip };
+        let query_source = QuerySource { near: String::new(), agent: self.node.clone(), ip };
         let seed = rand::random();
-        let wanted = ExecuteQuery { id_or_name: name.to_owned(), asker, seed, ..ExecuteQuery::default() };
+        let wanted = ExecuteQuery { id_or_name: name.to_owned(), query_source, seed, ..ExecuteQuery::default() };
         let found = self.executed(datacenter, wanted).await?;
         let ttl = model::parse_duration(&found.dns.ttl).ok();
         let ttl = ttl.map(|ttl| u32::try_from(ttl.as_secs()).unwrap_or(u32::MAX));
@@ -224,7 +224,7 @@ impl DnsServer {
     }
 
     async fn executed(&self, datacenter: &str, wanted: ExecuteQuery) -> Result<Arc<QueryExecution>, Failure> {
-        let (cache, token) = (&self.memory.executions, self.tokens.dns());
+        let (cache, token) = (&self.memory.query_cache, self.tokens.dns());
         let Freshness { uses_cache, cache_age_max, .. } = self.freshness;
         if uses_cache && let Some(execution) = cache.find(datacenter, &token, &wanted, cache_age_max) {
             return Ok(execution.found);

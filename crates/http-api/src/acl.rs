@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use http::StatusCode;
-use model::{CopyState, Json, TemplatedPolicy, Timestamp, Token, parse_nanos};
+use model::{Json, ReplicationProgress, TemplatedPolicy, Timestamp, Token, parse_nanos};
 use serde::de::DeserializeOwned;
 use server::acl::{AclQuery, AclWrite, Login};
 use server::request::{Action, Body, Cluster, Query, Response, Write};
@@ -360,7 +360,7 @@ pub async fn replication(call: &Call<'_>) -> Answer {
         (false, None) => "policies",
         (false, Some(_)) => "tokens",
     };
-    let last = |time: fn(&CopyState) -> Timestamp| {
+    let last = |time: fn(&ReplicationProgress) -> Timestamp| {
         let time = copies.iter().map(time).max().unwrap_or_default();
         Timestamp(time.0 - time.0 % 1_000_000_000)
     };

@@ -98,13 +98,13 @@ impl Call<'_> {
         }
         let max_age = control.max_age.filter(|age| !age.is_zero());
         let (datacenter, token) = (self.query.text("dc"), self.token());
-        Ok(self.state.executions.find(datacenter, &token, query, max_age))
+        Ok(self.state.query_cache.find(datacenter, &token, query, max_age))
     }
 
     /// Caches the result of a prepared query, if the client uses the cache.
     pub fn cache_execution(&self, query: &ExecuteQuery, execution: &Execution) {
         if self.query.has("cached") && self.state.use_cache {
-            self.state.executions.insert(self.query.text("dc"), &self.token(), query, execution.clone());
+            self.state.query_cache.insert(self.query.text("dc"), &self.token(), query, execution.clone());
         }
     }
 }

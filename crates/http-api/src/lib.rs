@@ -97,7 +97,7 @@ pub struct HttpState {
     /// Cache of responses for `?cached`.
     pub cache: Arc<ResponseCache>,
     /// Cache of executed prepared queries for `?cached`.
-    pub executions: QueryCache,
+    pub query_cache: QueryCache,
     /// Enable `?cached`.
     pub use_cache: bool,
     /// Maximum age of the state, in milliseconds, for catalog and health requests without a consistency mode; `None`

@@ -216,9 +216,9 @@ async fn execute(call: &Call<'_>, id_or_name: &str) -> Answer {
     let near = call.query.text("near").to_owned();
     let ip = call.client.map(|ip| ip.to_string()).unwrap_or_default();
     let agent = if call.is_elsewhere() { NodeName::default() } else { call.state.node_name.clone() };
-    let asker = QuerySource { near, agent, ip };
+    let query_source = QuerySource { near, agent, ip };
     let id_or_name = id_or_name.to_owned();
-    let wanted = ExecuteQuery { id_or_name, limit, connect, asker, seed: rand::random() };
+    let wanted = ExecuteQuery { id_or_name, limit, connect, query_source, seed: rand::random() };
     if let Some(cached) = call.cached_execution(&wanted)? {
         // The header contains the requested consistency mode.
         let meta = ReadMeta { consistency: options.consistency, ..cached.meta };

@@ -73,7 +73,7 @@ impl StandaloneAgent {
             metrics_proxy: None,
             node_name: "n1".into(),
             cache: Arc::default(),
-            executions: backend::query_cache::QueryCache::default(),
+            query_cache: backend::query_cache::QueryCache::default(),
             use_cache: true,
             discovery_stale_ms_max: None,
             has_mesh: false,

@@ -90,7 +90,7 @@ pub use proxy::{
 };
 pub use quote::quoted;
 pub use register::{Deregistration, Registration};
-pub use replication::{CopyState, Replication};
+pub use replication::{Replication, ReplicationProgress};
 pub use service::{NodeService, ServiceAddress, Weights};
 pub use service_intentions::IntentionSource;
 pub use session::{HeldLock, LockDelay, ServiceCheck, Session, SessionBehavior};

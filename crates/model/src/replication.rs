@@ -7,7 +7,7 @@ use crate::Timestamp;
 /// Status of one replication.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct CopyState {
+pub struct ReplicationProgress {
     /// Type of data: `acl-policies`, `acl-roles`, `acl-tokens`, `config-entries`, `intentions`, or `kv/PREFIX`.
     pub name: String,
     /// Source datacenter.
@@ -31,5 +31,5 @@ pub struct Replication {
     /// Primary datacenter, which owns ACLs, config entries and intentions.
     pub primary_datacenter: String,
     /// Status of each replication.
-    pub copies: Vec<CopyState>,
+    pub copies: Vec<ReplicationProgress>,
 }

@@ -269,7 +269,7 @@ impl RaftNode {
                 span.run(async { metrics::trace_applied(index) }).await;
                 Ok(response.data.0.unwrap_or(Outcome::Skipped))
             }
-            Ok(Err(error)) => Err(not_done(error)),
+            Ok(Err(error)) => Err(to_propose_error(error)),
             Err(_) => {
                 let text = "timed out waiting for a majority of the servers to accept the write";
                 Err(ProposeError::Failed(RequestError::new(ErrorKind::Unknown, text)))
@@ -338,7 +338,7 @@ impl RaftNode {
             match timeout_at(give_up, self.raft.change_membership(change.clone(), retain)).await {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(error)) if is_in_progress(&error) && Instant::now() < give_up => pause(tries).await,
-                Ok(Err(error)) => return Err(not_done(error)),
+                Ok(Err(error)) => return Err(to_propose_error(error)),
                 Err(_) => {
                     let text = "timed out waiting for the Raft configuration change";
                     return Err(ProposeError::Failed(RequestError::new(ErrorKind::Unknown, text)));
@@ -387,7 +387,7 @@ impl RaftNode {
         match timeout(CHANGE_TIMEOUT, self.raft.add_learner(id, peer, true)).await {
             Ok(Ok(_)) => self.promote(server.id).await,
             Ok(Err(error)) if is_in_progress(&error) => self.promote(server.id).await,
-            Ok(Err(error)) => Err(not_done(error)),
+            Ok(Err(error)) => Err(to_propose_error(error)),
             Err(_) => Err(ProposeError::Failed(RequestError::new(
                 ErrorKind::Failed,
                 "timed out waiting for the new server to catch up",
@@ -570,7 +570,7 @@ fn is_in_progress(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -
     matches!(error, RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_))))
 }
 
-fn not_done(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ProposeError {
+fn to_propose_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ProposeError {
     match error {
         // Rejected before anything was written: another server is or will soon be the leader, or the lease of a new
         // leader has not started yet.

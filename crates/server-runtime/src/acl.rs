@@ -26,8 +26,8 @@ fn encode(rendered: &Json) -> Result<Response, RequestError> {
 
 impl Server {
     pub(super) async fn try_acl_write(&self, token: &Token, write: &AclWrite) -> Attempt {
-        if let Err(not_done) = self.raft.ready_to_read(Consistency::Default).await {
-            return not_done.into();
+        if let Err(propose_error) = self.raft.ready_to_read(Consistency::Default).await {
+            return propose_error.into();
         }
         let new_id = || Uuid::new_v4().to_string();
         let (reset_index, datacenter) = (self.reset_index(write), self.datacenter.as_str());
@@ -45,7 +45,7 @@ impl Server {
         if let Some(command) = command {
             let outcome = match self.raft.propose(Command::Acl(command).encode().into()).await {
                 Ok(outcome) => outcome,
-                Err(not_done) => return not_done.into(),
+                Err(propose_error) => return propose_error.into(),
             };
             if let Err(error) = endpoint::finish_write(outcome) {
                 return Attempt::Done(Err(error));

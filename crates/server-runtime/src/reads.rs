@@ -56,8 +56,8 @@ impl Server {
             Consistency::Default | Consistency::Stale => Consistency::Default,
         };
         let started = Instant::now();
-        if let Err(not_done) = self.raft.ready_to_read(consistency).await {
-            return not_done.into();
+        if let Err(error) = self.raft.ready_to_read(consistency).await {
+            return error.into();
         }
         metrics::ready(consistency, started);
         if options.min_index == 0 {
@@ -108,8 +108,8 @@ impl Server {
             // Fault that the simulation must detect.
             sleep(std::time::Duration::from_millis(options.wait_ms)).await;
         }
-        let (reader, who) = (self.raft.reader(), self.who(token));
-        let reading = blocking::read(reader, &self.shared, who, options, query, random, sleep).await?;
+        let (reader, requester) = (self.raft.reader(), self.requester(token));
+        let reading = blocking::read(reader, &self.shared, requester, options, query, random, sleep).await?;
         Ok(self.response(asked, reading, done))
     }
 
@@ -122,11 +122,11 @@ impl Server {
         done: Consistency,
     ) -> Result<Response, RequestError> {
         let asked = ReadContext::new(&query);
-        let reading = blocking::read_now(self.raft.reader(), &self.shared, self.who(token), options, query)?;
+        let reading = blocking::read_now(self.raft.reader(), &self.shared, self.requester(token), options, query)?;
         Ok(self.response(asked, reading, done))
     }
 
-    fn who<'a>(&'a self, token: &'a Token) -> Requester<'a> {
+    fn requester<'a>(&'a self, token: &'a Token) -> Requester<'a> {
         Requester { guard: &self.guard, token, now }
     }
 

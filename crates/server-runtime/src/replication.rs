@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use backend::tokens::now;
 use config::{Config, DownPolicy};
-use model::{ANONYMOUS_SECRET, CopyState, Key, Replication, Token};
+use model::{ANONYMOUS_SECRET, Key, Replication, ReplicationProgress, Token};
 use rpc::limits;
 use rpc::message::Method;
 use server::acl::{AclQuery, AclResponse};
@@ -29,7 +29,7 @@ pub struct Replicator {
     token_ttl: Duration,
     /// Drop cached tokens if the primary datacenter is unreachable.
     denies_when_down: bool,
-    states: Mutex<BTreeMap<String, CopyState>>,
+    states: Mutex<BTreeMap<String, ReplicationProgress>>,
     /// Start of the leadership, in nanoseconds since the Unix epoch.
     started: AtomicU64,
 }
@@ -71,9 +71,13 @@ impl Replicator {
         }
     }
 
-    fn change(&self, (of, source): &(ReplicatedKind, String), change: impl FnOnce(&mut CopyState)) {
+    fn change(&self, (of, source): &(ReplicatedKind, String), change: impl FnOnce(&mut ReplicationProgress)) {
         let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
-        let new = || CopyState { name: of.name(), source_datacenter: source.clone(), ..CopyState::default() };
+        let new = || ReplicationProgress {
+            name: of.name(),
+            source_datacenter: source.clone(),
+            ..ReplicationProgress::default()
+        };
         change(states.entry(of.name()).or_insert_with(new));
     }
 
@@ -106,15 +110,15 @@ impl Replicator {
     /// Returns the status of each kind of data. Replication is behind if it failed, or has not completed for longer
     /// than one request waits for changes.
     #[must_use]
-    pub fn states(&self) -> Vec<CopyState> {
+    pub fn states(&self) -> Vec<ReplicationProgress> {
         let states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
         let (time, started) = (now().0, self.started.load(Ordering::Relaxed));
-        let lag = |state: &CopyState| {
+        let lag = |state: &ReplicationProgress| {
             let since = Duration::from_nanos(time.saturating_sub(state.last_success.0.max(started)));
             let is_whole = state.last_success > state.last_error && since < limits::COPY_WAIT * 2;
             if is_whole { 0 } else { u64::try_from(since.as_millis()).unwrap_or(u64::MAX) }
         };
-        states.values().map(|state| CopyState { lag_ms: lag(state), ..state.clone() }).collect()
+        states.values().map(|state| ReplicationProgress { lag_ms: lag(state), ..state.clone() }).collect()
     }
 }
 
@@ -137,7 +141,7 @@ impl Server {
     }
 
     /// Prepares a request for another datacenter: removes a local token, which is not valid there.
-    pub(super) fn for_elsewhere(&self, request: Request) -> Request {
+    pub(super) fn for_remote_datacenter(&self, request: Request) -> Request {
         let view = self.raft.reader().load();
         let is_local = view.acl_token_by_secret(&request.token).is_some_and(|token| token.local);
         if is_local { Request { token: Token::default(), ..request } } else { request }
@@ -175,7 +179,7 @@ impl Server {
 
     /// Returns the replication status of this datacenter.
     pub(super) fn replication(&self, is_of_acls: bool) -> Replication {
-        let is_wanted = |state: &CopyState| !is_of_acls || state.name.starts_with("acl-");
+        let is_wanted = |state: &ReplicationProgress| !is_of_acls || state.name.starts_with("acl-");
         let copies = self.replicator();
         let primary = copies.primary.as_ref().map_or(&self.datacenter, |primary| &primary.datacenter);
         Replication {

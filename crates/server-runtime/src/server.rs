@@ -112,8 +112,8 @@ pub(super) enum Attempt {
 }
 
 impl From<ProposeError> for Attempt {
-    fn from(not_done: ProposeError) -> Self {
-        match not_done {
+    fn from(propose_error: ProposeError) -> Self {
+        match propose_error {
             ProposeError::NotLeader => Self::Retry,
             ProposeError::Failed(error) => Self::Done(Err(error)),
         }
@@ -345,7 +345,7 @@ impl Server {
         metrics::received(&request);
         acl::check_enabled(self.guard.settings(), &request.action)?;
         if !self.is_for_us(&request) {
-            return Box::pin(self.datacenters.call(&self.for_elsewhere(request), Method::Across)).await;
+            return Box::pin(self.datacenters.call(&self.for_remote_datacenter(request), Method::Across)).await;
         }
         if self.replicator.primary.is_some() {
             if let Some(response) = Box::pin(self.at_primary(&request)).await {
@@ -500,7 +500,7 @@ impl Server {
             Action::Write(write) => self.try_write(&request.token, write).await,
             Action::Cluster(cluster) => match Box::pin(self.change_cluster(&request.token, cluster)).await {
                 Ok(response) => Attempt::Done(Ok(response)),
-                Err(not_done) => not_done.into(),
+                Err(error) => error.into(),
             },
         }
     }
@@ -556,7 +556,7 @@ impl Server {
                 }
                 Attempt::Done(finished)
             }
-            Err(not_done) => not_done.into(),
+            Err(propose_error) => propose_error.into(),
         }
     }
 
@@ -564,7 +564,7 @@ impl Server {
     async fn handle_on_leader(&self, response: Response) -> Attempt {
         match self.raft.ready_to_read(Consistency::Default).await {
             Ok(()) => Attempt::Done(Ok(response)),
-            Err(not_done) => not_done.into(),
+            Err(error) => error.into(),
         }
     }
 

@@ -74,7 +74,7 @@ pub fn wait_time(wait_ms: u64, random: u32) -> Duration {
 pub async fn read<S, F>(
     reader: &Reader,
     shared: &Shared,
-    who: Requester<'_>,
+    requester: Requester<'_>,
     options: &ReadOptions,
     query: Query,
     random: u32,
@@ -85,14 +85,14 @@ where
     F: Future<Output = ()>,
 {
     let min_index = if endpoint::never_blocks(&query) { 0 } else { options.min_index };
-    let read = Read::new(shared, who, options, query, min_index > 0)?;
+    let read = Read::new(shared, requester, options, query, min_index > 0)?;
     let source = endpoint::source(&read.query, read.filter.is_some());
     if min_index == 0 {
         return read.answer(&reader.load());
     }
     // Held while waiting, so that the cache does not evict the entry of this query.
     let _slot = match read.form {
-        Form::Json => Some(shared.slot(&read.key(&who.caller(&reader.load(), &read.query)?))),
+        Form::Json => Some(shared.slot(&read.key(&requester.caller(&reader.load(), &read.query)?))),
         Form::Rows => None,
     };
     let mut sleep = Some(sleep);
@@ -123,11 +123,11 @@ where
 pub fn read_now(
     reader: &Reader,
     shared: &Shared,
-    who: Requester<'_>,
+    requester: Requester<'_>,
     options: &ReadOptions,
     query: Query,
 ) -> Result<Reading, RequestError> {
-    Read::new(shared, who, options, query, false)?.answer(&reader.load())
+    Read::new(shared, requester, options, query, false)?.answer(&reader.load())
 }
 
 /// Read in progress.
@@ -135,7 +135,7 @@ struct Read<'a> {
     query: Query,
     filter_text: String,
     page: Page,
-    who: Requester<'a>,
+    requester: Requester<'a>,
     filter: Option<Filter>,
     shared: &'a Shared,
     form: Form,
@@ -145,7 +145,7 @@ struct Read<'a> {
 impl<'a> Read<'a> {
     fn new(
         shared: &'a Shared,
-        who: Requester<'a>,
+        requester: Requester<'a>,
         options: &ReadOptions,
         query: Query,
         is_waiting: bool,
@@ -153,7 +153,7 @@ impl<'a> Read<'a> {
         endpoint::check_query(&query)?;
         let filter = endpoint::parse_filter(&query, &options.filter)?;
         let (filter_text, page, form) = (options.filter.clone(), options.page.clone(), options.form);
-        Ok(Self { query, filter_text, page, who, filter, shared, form, is_waiting })
+        Ok(Self { query, filter_text, page, requester, filter, shared, form, is_waiting })
     }
 
     fn key(&self, caller: &Caller) -> ReadKey {
@@ -162,7 +162,7 @@ impl<'a> Read<'a> {
     }
 
     fn answer(&self, view: &View) -> Result<Reading, RequestError> {
-        let caller = self.who.caller(view, &self.query)?;
+        let caller = self.requester.caller(view, &self.query)?;
         let source = endpoint::source(&self.query, self.filter.is_some());
         // The index is taken from this view even if the cached result is from another one. The result is never older
         // than the index.

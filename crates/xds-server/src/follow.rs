@@ -268,14 +268,15 @@ impl InputQuery {
     }
 
     /// Executes a prepared query now, or after an interval if it has been executed before.
-    async fn execute(&self, name: &str, executions: u64) -> Result<(Bytes, u64), RequestError> {
-        if executions > 0 {
+    async fn execute(&self, name: &str, query_cache: u64) -> Result<(Bytes, u64), RequestError> {
+        if query_cache > 0 {
             sleep(QUERY_INTERVAL).await;
         }
-        let asker = QuerySource { agent: self.shared.acl_resolver.node().clone(), ..QuerySource::default() };
-        let query = ExecuteQuery { id_or_name: name.to_owned(), connect: true, asker, ..ExecuteQuery::default() };
+        let query_source = QuerySource { agent: self.shared.acl_resolver.node().clone(), ..QuerySource::default() };
+        let query =
+            ExecuteQuery { id_or_name: name.to_owned(), connect: true, query_source, ..ExecuteQuery::default() };
         let (result, _) = self.send_request(String::new(), ReadOptions::default(), Query::ExecuteQuery(query)).await?;
-        Ok((sorted(result), executions + 1))
+        Ok((sorted(result), query_cache + 1))
     }
 
     async fn send_request(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{CopyState, format_duration};
+use model::{ReplicationProgress, format_duration};
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
@@ -33,7 +33,7 @@ fn replication(parsed: &Parsed) -> Outcome {
     })
 }
 
-fn row(copy: &CopyState) -> Vec<String> {
+fn row(copy: &ReplicationProgress) -> Vec<String> {
     let error = if copy.lag_ms == 0 { "" } else { &copy.last_error_message };
     let lag = format_duration(Duration::from_millis(copy.lag_ms));
     vec![copy.name.clone(), copy.source_datacenter.clone(), copy.index.to_string(), lag, error.to_owned()]

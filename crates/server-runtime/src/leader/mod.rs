@@ -289,8 +289,8 @@ async fn expire_keys(raft: &RaftNode) {
                 () = sleep(time) => {}
             },
             Step::Delete(command) => {
-                let Err(not_done) = raft.propose(command.encode().into()).await else { continue };
-                if let ProposeError::Failed(error) = not_done {
+                let Err(propose_error) = raft.propose(command.encode().into()).await else { continue };
+                if let ProposeError::Failed(error) = propose_error {
                     tracing::warn!(target: "agent::leader", %error, "failed to delete expired keys, will retry");
                 }
                 sleep(RETRY_INTERVAL).await;

@@ -240,7 +240,8 @@ pub struct ExecuteQuery {
     /// Only return mesh endpoints, regardless of the query's setting.
     pub connect: bool,
     /// Origin of the request.
-    pub asker: QuerySource,
+    #[serde(rename = "asker")]
+    pub query_source: QuerySource,
     /// Random number that determines the order of instances that are not sorted by distance.
     pub seed: u64,
 }

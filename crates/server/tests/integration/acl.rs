@@ -83,9 +83,9 @@ impl World {
 
     fn send_request(&self, secret: &str, query: Query) -> Result<(bool, String), RequestError> {
         let token = Token::new(secret);
-        let who = Requester { guard: &self.guard, token: &token, now: || NOW };
+        let requester = Requester { guard: &self.guard, token: &token, now: || NOW };
         let options = ReadOptions { form: Form::Json, ..ReadOptions::default() };
-        let reading = read(&self.fixture.reader, &self.fixture.shared, who, &options, query, 0, at_once);
+        let reading = read(&self.fixture.reader, &self.fixture.shared, requester, &options, query, 0, at_once);
         match block_on(reading)?.body {
             Body::Json { found, json } => Ok((found, String::from_utf8(json.to_vec()).expect("UTF-8"))),
             Body::Rows(_) => panic!("JSON was asked for"),

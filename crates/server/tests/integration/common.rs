@@ -18,7 +18,7 @@ use server::request::{Answer, Body, Form, Query, ReadOptions, RequestError, Resp
 use state::{Reader, Store};
 
 /// Returns a requester without access control.
-pub fn who() -> Requester<'static> {
+pub fn requester() -> Requester<'static> {
     static GUARD: LazyLock<Guard> = LazyLock::new(|| Guard::new(AclSettings::off()));
     static TOKEN: LazyLock<Token> = LazyLock::new(Token::default);
     Requester { guard: &GUARD, token: &TOKEN, now: Timestamp::default }
@@ -118,7 +118,8 @@ impl Fixture {
     /// Executes a query without waiting.
     pub fn read(&self, options: &ReadOptions, query: Query) -> Result<Reading, RequestError> {
         let never = |_| std::future::pending::<()>();
-        poll_once(read(&self.reader, &self.shared, who(), options, query, 0, never)).expect("the read does not wait")
+        poll_once(read(&self.reader, &self.shared, requester(), options, query, 0, never))
+            .expect("the read does not wait")
     }
 
     /// Returns the index, existence and JSON of a query result.

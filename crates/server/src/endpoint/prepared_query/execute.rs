@@ -33,7 +33,7 @@ pub(in crate::endpoint) fn execute(
         .collect();
     let mut rng = SmallRng::seed_from_u64(wanted.seed);
     nodes.shuffle(&mut rng);
-    let near = near(view, &service, &wanted.asker);
+    let near = near(view, &service, &wanted.query_source);
     nodes = Near::new(view, &near).sort(nodes, |row| &row.node.node);
     put_first(&mut nodes, &near);
     if wanted.limit > 0 {
@@ -91,12 +91,12 @@ fn has_tag(tags: &[String], wanted: &str) -> bool {
 
 /// Returns the node from which distances are measured; empty if there is none. The request takes precedence over the
 /// query.
-fn near(view: &View, service: &ServiceQuery, asker: &QuerySource) -> String {
-    let near = if asker.near.is_empty() { service.near.as_str() } else { &asker.near };
+fn near(view: &View, service: &ServiceQuery, query_source: &QuerySource) -> String {
+    let near = if query_source.near.is_empty() { service.near.as_str() } else { &query_source.near };
     match near {
-        "_agent" => asker.agent.to_string(),
+        "_agent" => query_source.agent.to_string(),
         "_ip" => {
-            let node = view.nodes().find(|node| !asker.ip.is_empty() && node.address == asker.ip);
+            let node = view.nodes().find(|node| !query_source.ip.is_empty() && node.address == query_source.ip);
             node.map(|node| node.node.to_string()).unwrap_or_default()
         }
         name => name.to_owned(),
