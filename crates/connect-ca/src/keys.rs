@@ -81,8 +81,8 @@ pub(super) fn to_pem(key: &KeyPair) -> String {
     // The private part follows the first 32-byte header after the algorithm.
     const PRIVATE: &[u8] = &[0x02, 0x01, 0x01, 0x04, 0x20];
     let der = key.serialized_der();
-    let context = der.windows(PRIVATE.len()).position(|window| window == PRIVATE).map(|at| at + PRIVATE.len());
-    let private = context.and_then(|at| der.get(at..at + 32)).filter(|_| key.is_compatible(&PKCS_ECDSA_P256_SHA256));
+    let offset = der.windows(PRIVATE.len()).position(|window| window == PRIVATE).map(|at| at + PRIVATE.len());
+    let private = offset.and_then(|at| der.get(at..at + 32)).filter(|_| key.is_compatible(&PKCS_ECDSA_P256_SHA256));
     let Some(private) = private else { return key.serialize_pem() };
     let public = tagged(BITS, &[&[0], key.public_key_raw()].concat());
     let body = [ONE, &tagged(OCTETS, private), &tagged(0xa0, P256), &tagged(0xa1, &public)].concat();

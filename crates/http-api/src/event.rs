@@ -17,7 +17,7 @@ const WAIT_DEFAULT: Duration = Duration::from_secs(300);
 /// Maximum duration of blocking queries.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 /// Index without events. It is not 0, which would make clients repeat the request immediately.
-const INDEX_OF_NOTHING: u64 = 1;
+const EMPTY_INDEX: u64 = 1;
 
 /// `PUT /v1/event/fire/:name`
 pub async fn fire(call: &mut Call<'_>) -> Answer {
@@ -37,7 +37,7 @@ pub async fn fire(call: &mut Call<'_>) -> Answer {
     } else {
         call.state.agent.events.fire(&event).await.map_err(|error| failed(&error))?;
     }
-    Reply::json_of(&shape(&event))
+    Reply::json_of(&event_json(&event))
 }
 
 /// `GET /v1/event/list`
@@ -55,16 +55,16 @@ pub async fn list(call: &Call<'_>) -> Answer {
         changes.mark_unchanged();
         let mut found = events.list(call.query.text("name"));
         found.retain(|event| caller.allows(Resource::Event, &event.name, Level::Read));
-        let index = found.last().map_or(INDEX_OF_NOTHING, |event| event.index());
+        let index = found.last().map_or(EMPTY_INDEX, |event| event.index());
         let is_known = min_index > 0 && index == min_index;
         if !is_known || !matches!(tokio::time::timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
-            let rows: Vec<_> = found.iter().map(Arc::as_ref).map(shape).collect();
+            let rows: Vec<_> = found.iter().map(Arc::as_ref).map(event_json).collect();
             return Ok(Reply::json_of(&rows)?.with_index(index));
         }
     }
 }
 
-fn shape(event: &UserEvent) -> serde_json::Value {
+fn event_json(event: &UserEvent) -> serde_json::Value {
     let payload = (!event.payload.is_empty()).then(|| base64::engine::general_purpose::STANDARD.encode(&event.payload));
     json!({
         "ID": event.id,

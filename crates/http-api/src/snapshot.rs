@@ -18,7 +18,7 @@ pub async fn save(call: &mut Call<'_>) -> Answer {
     let question = Cluster::SaveSnapshot { stale: call.query.has("stale") };
     let (server, transfer, meta) = open(call, question).await?;
     let backend = call.state.backend.clone();
-    let pull = Pull { transfer, token: call.token(), elsewhere: elsewhere(call, &server) };
+    let pull = Pull { transfer, token: call.token(), elsewhere: remote_target(call, &server) };
     let first = backend.pull(&server, pull.clone()).await?;
     let pieces = stream::unfold(Some(first), move |piece| {
         let (backend, server, pull) = (backend.clone(), server.clone(), pull.clone());
@@ -44,8 +44,8 @@ pub async fn restore(call: &mut Call<'_>) -> Answer {
     let (server, transfer, _) = open(call, Cluster::RestoreSnapshot).await?;
     let backend = call.state.backend.clone();
     let token = call.token();
-    let elsewhere = elsewhere(call, &server);
-    let push = |piece| Push { transfer, token: token.clone(), elsewhere: elsewhere.clone(), piece };
+    let remote_target = remote_target(call, &server);
+    let push = |piece| Push { transfer, token: token.clone(), elsewhere: remote_target.clone(), piece };
     let mut body = call.take_stream();
     let mut gathered = BytesMut::new();
     while let Some(frame) = next_frame(&mut body).await? {
@@ -64,7 +64,7 @@ pub async fn restore(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the target of a transfer to another datacenter, if applicable.
-fn elsewhere(call: &Call<'_>, server: &ServerId) -> Option<RemoteTarget> {
+fn remote_target(call: &Call<'_>, server: &ServerId) -> Option<RemoteTarget> {
     let datacenter = || call.query.text("dc").to_owned();
     call.is_elsewhere().then(|| RemoteTarget { datacenter: datacenter(), server: server.clone() })
 }

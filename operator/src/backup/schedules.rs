@@ -172,9 +172,9 @@ async fn tidy(
         Some(last) if last.phase == "Failed" => {}
         _ => return Ok(ConditionUpdate::yes("Scheduled", "waiting for the next scheduled time")),
     }
-    let printed = status.conditions.iter().any(|condition| condition.reason == "BackupFailed");
+    let is_reported = status.conditions.iter().any(|condition| condition.reason == "BackupFailed");
     let text = format!("{} failed", status.last_backup);
-    if !printed {
+    if !is_reported {
         resources.event(schedule, EventType::Warning, "BackupFailed", &text).await;
     }
     Ok(ConditionUpdate::no("BackupFailed", text))

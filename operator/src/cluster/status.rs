@@ -162,8 +162,8 @@ impl StatusInputs<'_> {
         };
         let patched = ("Patched", "CoreDNS sends the domain to the cluster");
         let dns = optional(&self.outcome.core_dns, patched, "NotPatched");
-        let retained = ("TokensWork", "the agents have tokens");
-        let acl = optional(&self.outcome.acl, retained, "TokensMissing");
+        let working = ("TokensWork", "the agents have tokens");
+        let acl = optional(&self.outcome.acl, working, "TokensMissing");
         verdicts.extend(dns.map(|verdict| ("DNSReady", verdict)));
         verdicts.extend(acl.map(|verdict| ("ACLReady", verdict)));
         let on_node = ("OnNode", "services stay registered when the pod of a client agent is replaced");

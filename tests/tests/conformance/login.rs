@@ -63,9 +63,9 @@ fn programs() -> Vec<Program> {
 #[test]
 fn tokens_of_an_issuer_with_a_key_set() {
     let signer = Arc::new(Mutex::new(Signer::new()));
-    let rendered = Arc::clone(&signer);
+    let shared_signer = Arc::clone(&signer);
     let issuer = HttpsServer::start(move |request| match request.path.as_str() {
-        "/keys" => (200, rendered.lock().expect("nobody panicked").key_set()),
+        "/keys" => (200, shared_signer.lock().expect("nobody panicked").key_set()),
         _ => (404, String::new()),
     });
     for program in programs() {
@@ -120,7 +120,7 @@ fn tokens_of_an_issuer_with_a_key_set() {
 #[test]
 fn tokens_of_an_issuer_that_describes_itself() {
     let signer = Arc::new(Signer::new());
-    let (rendered, own) = (Arc::clone(&signer), Arc::new(Mutex::new(String::new())));
+    let (shared_signer, own) = (Arc::clone(&signer), Arc::new(Mutex::new(String::new())));
     let url = Arc::clone(&own);
     let issuer = HttpsServer::start(move |request| {
         let own = url.lock().expect("nobody panicked").clone();
@@ -131,7 +131,7 @@ fn tokens_of_an_issuer_that_describes_itself() {
                     "token_endpoint": own, "id_token_signing_alg_values_supported": ["ES256"]})
                 .to_string(),
             ),
-            "/jwks" => (200, rendered.key_set()),
+            "/jwks" => (200, shared_signer.key_set()),
             _ => (404, String::new()),
         }
     });

@@ -78,8 +78,8 @@ fn create(parsed: &Parsed) -> Outcome {
     let mut body = json!({"Name": name, "Type": kind});
     fill(&mut body, parsed)?;
     with_agent(parsed, async |client| {
-        let created = client.acl_put(&["auth-method"], &body, &query_options(parsed).datacenter).await;
-        Ok(render(parsed, &created.map_err(failed("Failed to create new auth method"))?, show::auth_method))
+        let saved = client.acl_put(&["auth-method"], &body, &query_options(parsed).datacenter).await;
+        Ok(render(parsed, &saved.map_err(failed("Failed to create new auth method"))?, show::auth_method))
     })
 }
 
@@ -105,9 +105,9 @@ fn update(parsed: &Parsed) -> Outcome {
         let old = found(read, missing(name), "Error when retrieving current auth method")?;
         let mut body = if parsed.is_set("no-merge") { json!({"Name": name, "Type": old["Type"]}) } else { old };
         fill(&mut body, parsed)?;
-        let created = client.acl_put(&["auth-method", name], &body, &query_options(parsed).datacenter).await;
-        let created = created.map_err(failed(&format!("Error updating auth method {name:?}")))?;
-        Ok(render(parsed, &created, show::auth_method))
+        let saved = client.acl_put(&["auth-method", name], &body, &query_options(parsed).datacenter).await;
+        let saved = saved.map_err(failed(&format!("Error updating auth method {name:?}")))?;
+        Ok(render(parsed, &saved, show::auth_method))
     })
 }
 

@@ -71,8 +71,8 @@ fn create(parsed: &Parsed) -> Outcome {
     let mut body = json!({"AuthMethod": method, "BindType": "service"});
     fill(&mut body, parsed)?;
     with_agent(parsed, async |client| {
-        let created = client.acl_put(&["binding-rule"], &body, &query_options(parsed).datacenter).await;
-        Ok(render(parsed, &created.map_err(failed("Failed to create new binding rule"))?, show::binding_rule))
+        let saved = client.acl_put(&["binding-rule"], &body, &query_options(parsed).datacenter).await;
+        Ok(render(parsed, &saved.map_err(failed("Failed to create new binding rule"))?, show::binding_rule))
     })
 }
 
@@ -104,9 +104,9 @@ fn update(parsed: &Parsed) -> Outcome {
             body = json!({"ID": id, "AuthMethod": body["AuthMethod"], "BindType": "service"});
         }
         fill(&mut body, parsed)?;
-        let created = client.acl_put(&["binding-rule", &id], &body, &query_options(parsed).datacenter).await;
-        let created = created.map_err(failed(&format!("Error updating binding rule {id:?}")))?;
-        Ok(render(parsed, &created, show::binding_rule))
+        let saved = client.acl_put(&["binding-rule", &id], &body, &query_options(parsed).datacenter).await;
+        let saved = saved.map_err(failed(&format!("Error updating binding rule {id:?}")))?;
+        Ok(render(parsed, &saved, show::binding_rule))
     })
 }
 

@@ -91,8 +91,8 @@ async fn put(
         let effect = client.acl_dry_run(below, Some(body), &datacenter).await.map_err(failed(wrong))?;
         return Ok(render(parsed, &effect, |effect, _| show::effect(effect)));
     }
-    let created = client.acl_put(below, body, &datacenter).await.map_err(failed(wrong))?;
-    Ok(render(parsed, &created, pretty))
+    let saved = client.acl_put(below, body, &datacenter).await.map_err(failed(wrong))?;
+    Ok(render(parsed, &saved, pretty))
 }
 
 /// Deletes an object. With `-dry-run`, only prints the effects.

@@ -42,8 +42,8 @@ fn create(parsed: &Parsed) -> Outcome {
     let mut body = json!({"Name": name});
     set(&mut body, "Description", parsed.value("description"));
     add_links(&mut body, parsed)?;
-    let acl_resolver = ["Policies", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies"];
-    if acl_resolver.iter().all(|key| body[*key] == json!([])) {
+    let link_fields = ["Policies", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies"];
+    if link_fields.iter().all(|key| body[*key] == json!([])) {
         return Err(Failure::new(
             "Cannot create a role without specifying -policy-name, -policy-id, -service-identity, -node-identity or \
              -templated-policy at least once",

@@ -154,14 +154,14 @@ impl Handler {
                 let output = tokio::time::timeout(PROGRAM_TIME_MAX, child.wait_with_output()).await;
                 let output = output.map_err(|_| "it took too long and was killed".to_owned())?;
                 let output = output.map_err(|error| error.to_string())?;
-                let mut printed = checks::Tail::new(OUTPUT_MAX);
-                printed.push(&output.stdout);
-                printed.push(&output.stderr);
-                let printed = printed.into_text();
+                let mut captured = checks::Tail::new(OUTPUT_MAX);
+                captured.push(&output.stdout);
+                captured.push(&output.stderr);
+                let captured = captured.into_text();
                 match output.status.code() {
-                    Some(0) => Ok(printed),
-                    Some(code) => Err(format!("exit status {code}: {printed}")),
-                    None => Err(format!("ended by a signal: {printed}")),
+                    Some(0) => Ok(captured),
+                    Some(code) => Err(format!("exit status {code}: {captured}")),
+                    None => Err(format!("ended by a signal: {captured}")),
                 }
             }
             Self::Request { probe, timeout } => {

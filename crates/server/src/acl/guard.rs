@@ -289,8 +289,9 @@ impl Guard {
         let watches = view.watches(Source::Tables(TABLES));
         let anonymous = Token::new(ANONYMOUS_SECRET);
         let is_anonymous = secret.secret().is_empty() || *secret == anonymous;
-        let rendered = if is_anonymous { &anonymous } else { secret };
-        let token = view.acl_token_by_secret(rendered).cloned().or_else(|| self.remote_tokens.token(rendered));
+        let effective_secret = if is_anonymous { &anonymous } else { secret };
+        let token =
+            view.acl_token_by_secret(effective_secret).cloned().or_else(|| self.remote_tokens.token(effective_secret));
         if token.is_none() && !is_anonymous {
             let is_bootstrapped = !self.settings.is_primary || view.acl_bootstrap_index() != 0;
             return Err(if is_bootstrapped { not_found() } else { not_bootstrapped() });

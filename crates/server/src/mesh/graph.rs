@@ -31,10 +31,9 @@ impl<'a> Entries<'a> {
 
     fn all(&self, kind: EntryKind) -> Vec<&ConfigEntry> {
         let changed = self.change.filter(|(changed, ..)| *changed == kind);
-        let retained = self.view.config_entries_of(kind).map(AsRef::as_ref);
-        let retained =
-            retained.filter(|entry| changed.is_none_or(|(_, name, _)| !name.eq_ignore_ascii_case(&entry.name)));
-        retained.chain(changed.and_then(|(_, _, entry)| entry)).collect()
+        let stored = self.view.config_entries_of(kind).map(AsRef::as_ref);
+        let stored = stored.filter(|entry| changed.is_none_or(|(_, name, _)| !name.eq_ignore_ascii_case(&entry.name)));
+        stored.chain(changed.and_then(|(_, _, entry)| entry)).collect()
     }
 
     /// Returns the configured protocol of a service.
