@@ -8,7 +8,7 @@ use serde_json::json;
 use server::acl::write::{finish, initialize, prepare, reap};
 use server::acl::{AclQuery, AclSettings, AclWrite, Caller, Context, Guard, Subject, table};
 use server::blocking::{Requester, read};
-use server::request::{Body, ExecuteQuery, Form, Query, ReadOptions, RequestError};
+use server::request::{Body, ErrorKind, ExecuteQuery, Form, Query, ReadOptions, RequestError, Write};
 use state::Command;
 
 use crate::common::{Fixture, at_once, block_on, get, health, list};
@@ -241,4 +241,28 @@ fn a_snapshot_restores_all_acl_objects() {
     let secret_of = |world: &World| world.fixture.reader.load().server_secret().cloned();
     assert_eq!(secret_of(&world), secret_of(&other));
     assert_eq!(world.fixture.reader.load().acl_bootstrap_index(), other.fixture.reader.load().acl_bootstrap_index());
+}
+
+#[test]
+fn deregistering_a_missing_service_or_check_has_its_error_kind() {
+    let world = World::new();
+    let caller = world.caller("", NOW).expect("the anonymous token");
+    let cases = [
+        ("ServiceID", "missing", ErrorKind::NotRegistered),
+        ("CheckID", "missing", ErrorKind::NotRegistered),
+        ("ServiceID", "web", ErrorKind::Denied),
+    ];
+    for (field, id, kind) in cases {
+        let write = Write::Deregister(serde_json::from_value(json!({"Node": "n1", field: id})).expect("valid"));
+        let error = table::check_write(&world.fixture.reader.load(), &caller, &write).expect_err("no permission");
+        assert_eq!(error.kind, kind, "{field} {id}");
+    }
+}
+
+#[test]
+fn a_login_is_denied_if_its_auth_method_was_deleted_before_the_commit() {
+    let token = AclToken { auth_method: "deleted".to_owned(), ..AclToken::default() };
+    let command = Command::Acl(state::AclCommand::PutToken(Box::new(token)));
+    let outcome = state::Store::new().apply(1, &command.encode());
+    assert_eq!(server::endpoint::finish_write(outcome).err(), Some(server::acl::not_found()));
 }
