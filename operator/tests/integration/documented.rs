@@ -1,24 +1,18 @@
 //! Checks that `docs/troubleshooting-kubernetes.md` explains each reason in a status or an event.
 
-use std::path::Path;
-
 use operator::events::REASONS;
 
 /// Source files that write conditions.
 const SOURCES: &[&str] = &[
-    "backup/timer.rs",
-    "backup/work.rs",
-    "cluster/status.rs",
-    "resources/controller.rs",
-    "operation/controller.rs",
-    "sync/controller.rs",
+    include_str!("../../src/backup/schedules.rs"),
+    include_str!("../../src/backup/work.rs"),
+    include_str!("../../src/cluster/status.rs"),
+    include_str!("../../src/resources/controller.rs"),
+    include_str!("../../src/operation/controller.rs"),
+    include_str!("../../src/sync/controller.rs"),
 ];
 /// Text before a reason in these files.
-const BEFORE: &[&str] = &["(true, \"", "(false, \"", "Verdict::yes(\"", "Verdict::no(\"", "=> \""];
-
-fn read(path: &str) -> String {
-    std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{path}: {error}"))
-}
+const BEFORE: &[&str] = &["(true, \"", "(false, \"", "ConditionUpdate::yes(\"", "ConditionUpdate::no(\"", "=> \""];
 
 /// Returns the words after one of these prefixes that look like reasons.
 fn reasons(source: &str) -> Vec<&str> {
@@ -33,11 +27,12 @@ fn reasons(source: &str) -> Vec<&str> {
 
 #[test]
 fn every_reason_is_explained() {
-    let page = read("../docs/troubleshooting-kubernetes.md");
-    let sources: Vec<String> =
-        SOURCES.iter().map(|path| read(&Path::new("src").join(path).display().to_string())).collect();
+    let page = include_str!("../../../docs/troubleshooting-kubernetes.md");
+    for prefix in BEFORE {
+        assert!(SOURCES.iter().any(|source| source.contains(prefix)), "no source contains {prefix}; update BEFORE");
+    }
     let events: Vec<String> = REASONS.iter().map(|(reason, _)| format!("{reason:?}")).collect();
-    let conditions: Vec<&str> = sources.iter().flat_map(|source| reasons(source)).collect();
+    let conditions: Vec<&str> = SOURCES.iter().flat_map(|source| reasons(source)).collect();
     assert!(conditions.len() > 40, "the sources are written in another way now: {conditions:?}");
     // Phases of a cluster, which are not reasons of conditions.
     let phases = ["Deleting", "Recovering", "Scaling", "Updating", "Running", "Bootstrapping", "Pending"];
