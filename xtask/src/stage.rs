@@ -24,6 +24,8 @@ pub struct Outcome {
     pub is_ok: bool,
     pub count: Count,
     pub seconds: f64,
+    /// Names of the tests that failed.
+    pub failed_tests: Vec<String>,
 }
 
 /// The log of a running stage.
@@ -102,7 +104,16 @@ pub fn run(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<
             );
         }
     }
-    Ok(Outcome { name, is_ok: result.is_ok(), count, seconds })
+    Ok(Outcome { name, is_ok: result.is_ok(), count, seconds, failed_tests: failed_tests(&text) })
+}
+
+/// Returns the names of the failed tests in the output of Cargo, and of Node.js in TAP format.
+fn failed_tests(log: &str) -> Vec<String> {
+    let names = log.lines().filter_map(|line| match line.trim_start().strip_prefix("not ok ") {
+        Some(result) => Some(result.split_once(" - ")?.1),
+        None => line.strip_prefix("test ")?.strip_suffix(" ... FAILED"),
+    });
+    names.map(str::to_owned).collect()
 }
 
 /// Adds up the summary lines of the test runners: those of Cargo, and those of Node.js in TAP format.
@@ -134,5 +145,12 @@ mod tests {
                    test result: FAILED. 5 passed; 1 failed; 0 ignored\n# pass 3\n# fail 0\n";
         let count = count_tests(log);
         assert_eq!((count.passed, count.failed), (10, 1));
+    }
+
+    #[test]
+    fn names_the_failed_tests() {
+        let log = "test kv::put ... ok\ntest kv::get ... FAILED\ntest result: FAILED. 1 passed; 1 failed\n\
+                   ok 1 - lists keys\n    not ok 2 - edits a key - twice\n";
+        assert_eq!(failed_tests(log), ["kv::get", "edits a key - twice"]);
     }
 }

@@ -73,6 +73,11 @@ pub fn run(names: &[String]) -> Result<()> {
     if names.is_empty() && failed.is_empty() {
         stage_times::compare_and_store(&outcomes)?;
     }
+    for outcome in &outcomes {
+        for test in &outcome.failed_tests {
+            println!("FAIL  {:<14} {test}", outcome.name);
+        }
+    }
     let total = |count: fn(&Outcome) -> u64| outcomes.iter().map(count).sum::<u64>();
     println!("{:.0} s in all", started.elapsed().as_secs_f64());
     println!("{} passed, {} failed", total(|outcome| outcome.count.passed), total(|outcome| outcome.count.failed));
