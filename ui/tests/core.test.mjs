@@ -55,10 +55,10 @@ it("estimates round-trip times as consul rtt does", async () => {
 });
 
 it("lays keys out as a tree", async () => {
-  const { above, parent, twigs } = await load("tree");
+  const { above, parent, treeNodes } = await load("tree");
   assert.deepEqual([above("a/b/c"), above("a"), parent("a/b/"), parent("a/"), parent("//x")], [["a/", "a/b/"], [], "a/", "", "//"]);
   const names = new Map([["", ["a", "b/", "c/"]], ["b/", ["b/x", "b/y/"]], ["b/y/", ["b/y/z"]]]);
-  const seen = (...open) => twigs(names, new Set(open)).map((twig) => `${twig.level}${twig.name}`);
+  const seen = (...open) => treeNodes(names, new Set(open)).map((node) => `${node.level}${node.name}`);
   assert.deepEqual(seen(), ["1b/", "1c/", "1a"]);
   assert.deepEqual(seen("b/", "c/"), ["1b/", "2b/y/", "2b/x", "1c/", "1a"]);
   assert.deepEqual(seen("b/y/"), ["1b/", "1c/", "1a"]);
