@@ -238,11 +238,9 @@ impl From<RequestError> for Failure {
             ErrorKind::Denied => StatusCode::FORBIDDEN,
             ErrorKind::NotFound => StatusCode::NOT_FOUND,
             ErrorKind::Busy => return Self::new(StatusCode::TOO_MANY_REQUESTS, ""),
-            ErrorKind::Failed
-            | ErrorKind::NoLeader
-            | ErrorKind::NoPath
-            | ErrorKind::NotRegistered
-            | ErrorKind::Unknown => StatusCode::INTERNAL_SERVER_ERROR,
+            ErrorKind::Failed | ErrorKind::NoLeader | ErrorKind::NoPath | ErrorKind::Unknown => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
         };
         Self::new(status, error.message)
     }
@@ -371,7 +369,6 @@ mod tests {
     async fn errors_map_to_statuses() {
         let cases = [
             (ErrorKind::Failed, 500),
-            (ErrorKind::NotRegistered, 500),
             (ErrorKind::Denied, 403),
             (ErrorKind::BadRequest, 400),
             (ErrorKind::NotFound, 404),

@@ -149,7 +149,7 @@ async fn send(local: &LocalAgent, call: &ServerCall, push: &Push) -> Result<(), 
             Ok(())
         }
         // The registration does not exist in the catalog, so the removal is complete.
-        Err(error) if error.kind == ErrorKind::NotRegistered => {
+        Err(error) if error.is_not_registered => {
             local.with_registry_mut(|registry| registry.settle(&push.settles));
             Ok(())
         }

@@ -194,3 +194,25 @@ pub fn is_read(request: &Request) -> bool {
         ),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An error as agents of earlier versions define it.
+    #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    struct EarlierError {
+        kind: String,
+        message: String,
+    }
+
+    #[test]
+    fn errors_are_compatible_with_earlier_versions() {
+        let earlier = EarlierError { kind: "Failed".to_owned(), message: "Unknown service 'web'".to_owned() };
+        let sent = encode(&RequestError::not_registered("service", "web"));
+        assert_eq!(decode::<EarlierError>(&sent).unwrap(), earlier);
+        assert!(decode::<RequestError>(&sent).unwrap().is_not_registered);
+        let received: RequestError = decode(&encode(&earlier)).unwrap();
+        assert_eq!(received, RequestError::new(ErrorKind::Failed, earlier.message));
+    }
+}

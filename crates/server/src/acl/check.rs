@@ -9,7 +9,7 @@ use state::View;
 use super::failed;
 use super::guard::Caller;
 use crate::leader::reconcile::CONSUL_SERVICE;
-use crate::request::{ErrorKind, QueryChange, RequestError};
+use crate::request::{QueryChange, RequestError};
 
 /// Authorizes a registration. A new or changed node requires write access to the node. A service requires write access
 /// to the service and to the one that it replaces, if any.
@@ -71,7 +71,7 @@ pub(super) fn deregister(view: &View, caller: &Caller, given: &Deregistration) -
     if !given.service_id.is_empty() {
         return match view.instance(node, &given.service_id) {
             Some(instance) => caller.require(Resource::Service, &*instance.service.service, Level::Write),
-            None => Err(RequestError::new(ErrorKind::NotRegistered, format!("Unknown service '{}'", given.service_id))),
+            None => Err(RequestError::not_registered("service", &given.service_id)),
         };
     }
     let node_write = || caller.lacks(Resource::Node, node, Level::Write);
@@ -81,7 +81,7 @@ pub(super) fn deregister(view: &View, caller: &Caller, given: &Deregistration) -
     match view.check(node, &given.check_id) {
         Some(check) if check.service_id.is_empty() => Err(node_write()),
         Some(check) => caller.require(Resource::Service, &*check.service_name, Level::Write),
-        None => Err(RequestError::new(ErrorKind::NotRegistered, format!("Unknown check '{}'", given.check_id))),
+        None => Err(RequestError::not_registered("check", &given.check_id)),
     }
 }
 

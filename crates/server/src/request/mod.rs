@@ -550,9 +550,12 @@ pub struct RequestError {
     pub kind: ErrorKind,
     /// Error message, with Consul's text.
     pub message: String,
+    /// True if the service or check to deregister is not in the catalog.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_not_registered: bool,
 }
 
-/// Kinds of failure.
+/// Kinds of failure. Older agents cannot decode a new kind, so further details are fields of [`RequestError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ErrorKind {
     /// Invalid request; HTTP 400.
@@ -574,8 +577,6 @@ pub enum ErrorKind {
     Busy,
     /// No server can reach the requested datacenter; HTTP 500.
     NoPath,
-    /// The service or check to deregister is not in the catalog; HTTP 500, as in Consul.
-    NotRegistered,
 }
 
 impl From<CaError> for RequestError {
@@ -589,7 +590,13 @@ impl RequestError {
     /// Creates an error.
     #[must_use]
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into() }
+        Self { kind, message: message.into(), is_not_registered: false }
+    }
+
+    /// Returns Consul's error for deregistering a missing object; `object` is `service` or `check`.
+    #[must_use]
+    pub fn not_registered(object: &str, id: &str) -> Self {
+        Self { is_not_registered: true, ..Self::new(ErrorKind::Failed, format!("Unknown {object} '{id}'")) }
     }
 
     /// Returns Consul's `No cluster leader`.

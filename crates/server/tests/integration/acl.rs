@@ -244,18 +244,18 @@ fn a_snapshot_restores_all_acl_objects() {
 }
 
 #[test]
-fn deregistering_a_missing_service_or_check_has_its_error_kind() {
+fn deregistering_a_missing_service_or_check_is_recognizable() {
     let world = World::new();
     let caller = world.caller("", NOW).expect("the anonymous token");
     let cases = [
-        ("ServiceID", "missing", ErrorKind::NotRegistered),
-        ("CheckID", "missing", ErrorKind::NotRegistered),
-        ("ServiceID", "web", ErrorKind::Denied),
+        ("ServiceID", "missing", ErrorKind::Failed, true),
+        ("CheckID", "missing", ErrorKind::Failed, true),
+        ("ServiceID", "web", ErrorKind::Denied, false),
     ];
-    for (field, id, kind) in cases {
+    for (field, id, kind, is_not_registered) in cases {
         let write = Write::Deregister(serde_json::from_value(json!({"Node": "n1", field: id})).expect("valid"));
         let error = table::check_write(&world.fixture.reader.load(), &caller, &write).expect_err("no permission");
-        assert_eq!(error.kind, kind, "{field} {id}");
+        assert_eq!((error.kind, error.is_not_registered), (kind, is_not_registered), "{field} {id}");
     }
 }
 
