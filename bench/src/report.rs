@@ -116,8 +116,8 @@ impl Report {
         if !self.notes.is_empty() {
             text.push('\n');
         }
-        for add_note in &self.notes {
-            let _ = writeln!(text, "- {add_note}");
+        for note in &self.notes {
+            let _ = writeln!(text, "- {note}");
         }
         text
     }

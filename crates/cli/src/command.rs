@@ -261,7 +261,7 @@ fn find<'a, 'w>(all: &'a [Command], words: &'w [String]) -> (Option<&'a Command>
     (found, &words[found.map_or(0, depth)..])
 }
 
-/// Returns flags, one paragraph each.
+/// Returns the flags, one paragraph each.
 #[must_use]
 pub fn flag_list(flags: &[Flag]) -> String {
     let paragraphs: Vec<String> = flags

@@ -23,7 +23,7 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     all.into_iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Returns jSON with an indent for each level.
+/// Returns JSON with an indent for each level.
 #[must_use]
 pub fn pretty_json(value: &Value, indent: &[u8]) -> String {
     let mut bytes = Vec::new();

@@ -127,7 +127,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// `path` is the key in the schema, `normalize` the path in the document (with the indexes of repeated blocks).
+    /// `path` is the key in the schema, `display_name` the path in the document (with the indexes of repeated blocks).
     fn object(&mut self, object: &Map<String, Value>, path: &str, display_name: &str) {
         for (key, value) in object {
             let join = |path: &str| if path.is_empty() { key.clone() } else { format!("{path}.{key}") };

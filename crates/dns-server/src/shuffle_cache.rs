@@ -64,22 +64,22 @@ mod tests {
     #[test]
     fn records_are_cached_while_their_rows_exist_and_within_the_limit() {
         let (cache, settings) = (ShuffleCache::default(), DnsSettings::default());
-        let send_request = |question: &Question, rows: &Arc<Rows>| {
+        let lookup = |question: &Question, rows: &Arc<Rows>| {
             let (client, transport) = (None, Transport::Udp);
             cache.of(Context { question, settings: &settings, client, transport, unix_seconds: 0 }, "", rows)
         };
         let (first, second) = (rows(2), rows(3));
         let (_other, _another) = (Arc::clone(&first), Arc::clone(&second));
-        let web = send_request(&asked("web.service.consul"), &first);
-        assert!(Arc::ptr_eq(&web, &send_request(&asked("WEB.service.consul"), &first)));
-        assert_eq!((web.len(), send_request(&asked("web.service.consul"), &second).len()), (2, 3));
+        let web = lookup(&asked("web.service.consul"), &first);
+        assert!(Arc::ptr_eq(&web, &lookup(&asked("WEB.service.consul"), &first)));
+        assert_eq!((web.len(), lookup(&asked("web.service.consul"), &second).len()), (2, 3));
         // These rows have no other reference, so they cannot be requested again.
-        send_request(&asked("api.service.consul"), &rows(5));
+        lookup(&asked("api.service.consul"), &rows(5));
         assert_eq!(cache.0.weight(), 3);
         let large = rows(CHOICES_MAX / 3);
         let _shared = Arc::clone(&large);
         for name in ["a", "b", "c", "d", "e"] {
-            send_request(&asked(name), &large);
+            lookup(&asked(name), &large);
             assert!(cache.0.weight() <= CHOICES_MAX);
         }
     }

@@ -23,7 +23,7 @@ pub struct CheckServiceNode {
 }
 
 impl CheckServiceNode {
-    /// Returns host and port of the instance; from another datacenter, those for the WAN. `None` without a port.
+    /// Returns the host and port of the instance; from another datacenter, those for the WAN. `None` without a port.
     #[must_use]
     pub fn address(&self, is_remote: bool) -> Option<(&str, i64)> {
         let (node, service) = (&*self.node, &*self.service);

@@ -225,11 +225,11 @@ impl Instances {
                     let response = found.rows.unwrap_or_default();
                     let datacenter = response["Datacenter"].as_str().unwrap_or_default().to_owned();
                     let is_remote = datacenter != self.datacenter;
-                    let service_and_server_name = |row: &CheckServiceNode| {
+                    let names_of = |row: &CheckServiceNode| {
                         let (service, datacenter) = (row.service.mesh_destination()?.to_string(), datacenter.clone());
                         Some(service_and_server_name(&ChainTarget { service, datacenter, ..ChainTarget::default() }))
                     };
-                    self.set(ONLY, read_rows(&response["Nodes"], is_remote, service_and_server_name));
+                    self.set(ONLY, read_rows(&response["Nodes"], is_remote, names_of));
                     sleep(QUERY_INTERVAL).await;
                 }
                 Err(error) => {
@@ -288,16 +288,16 @@ fn service_and_server_name(target: &ChainTarget) -> (String, String) {
     (service.clone(), name)
 }
 
-/// Reads rows of `/v1/health`, or those of an executed query. `service_and_server_name` returns the service and server name of a row.
+/// Reads rows of `/v1/health`, or those of an executed query. `names_of` returns the service and server name of a row.
 fn read_rows(
     rows: &Json,
     is_remote: bool,
-    service_and_server_name: impl Fn(&CheckServiceNode) -> Option<(String, String)>,
+    names_of: impl Fn(&CheckServiceNode) -> Option<(String, String)>,
 ) -> Vec<Instance> {
     let rows = rows.as_array().into_iter().flatten().filter_map(|row| CheckServiceNode::deserialize(row).ok());
     let instance = |row: CheckServiceNode| {
         let (host, port) = row.address(is_remote)?;
-        let (service, server_name) = service_and_server_name(&row)?;
+        let (service, server_name) = names_of(&row)?;
         Some(Instance { address: join(host, port), service, server_name })
     };
     rows.filter_map(instance).collect()

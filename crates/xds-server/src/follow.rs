@@ -234,7 +234,7 @@ impl InputQuery {
         self.send_request(datacenter, options, query).await
     }
 
-    /// Returns datacenter, query and filter of an input that the servers have.
+    /// Returns the datacenter, query and filter of an input that the servers have.
     fn query(&self) -> Option<(String, Query, String)> {
         let entry = |kind, name: &str| MeshQuery::ConfigEntry { kind, name: name.to_owned() };
         let own = |query| Some((String::new(), Query::Mesh(query), String::new()));

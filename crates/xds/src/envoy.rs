@@ -112,7 +112,7 @@ pub(crate) fn literal_pattern(text: &str) -> String {
     text.chars().map(escape).collect()
 }
 
-/// Returns text of a field; empty when absent.
+/// Returns the text of a field; empty when absent.
 pub(crate) fn text<'j>(json: &'j Json, field: &str) -> &'j str {
     json[field].as_str().unwrap_or_default()
 }

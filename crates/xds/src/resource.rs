@@ -27,7 +27,7 @@ impl Kind {
     pub const ALL: [Self; 6] =
         [Self::Cluster, Self::Endpoints, Self::Secret, Self::Filter, Self::Listener, Self::Routes];
 
-    /// Returns full name of the message.
+    /// Returns the full name of the message.
     #[must_use]
     pub fn message(self) -> &'static str {
         match self {
@@ -40,7 +40,7 @@ impl Kind {
         }
     }
 
-    /// Returns type in requests and responses.
+    /// Returns the type in requests and responses.
     #[must_use]
     pub fn type_url(self) -> String {
         format!("{TYPE_PREFIX}{}", self.message())

@@ -96,7 +96,7 @@ fn the_objects_are_those_of_the_golden_files() {
             std::fs::write(&path, &text).expect("the golden file can be written");
         }
         let golden = std::fs::read_to_string(&path).unwrap_or_default();
-        assert!(golden == text, "{} differs; UPDATE_GOLDEN=1 writes it anew", path.display());
+        assert!(golden == text, "{} differs; UPDATE_GOLDEN=1 writes it again", path.display());
     }
 }
 

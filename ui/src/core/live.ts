@@ -114,8 +114,8 @@ export async function follow<T>(
 
 /** Changes with the token, so that all data is requested again. */
 function useTokenVersion(): number {
-  const [tokenVersion, setEra] = useState(0);
-  useEffect(() => onToken(() => setEra((n) => n + 1)), []);
+  const [tokenVersion, setTokenVersion] = useState(0);
+  useEffect(() => onToken(() => setTokenVersion((n) => n + 1)), []);
   return tokenVersion;
 }
 

@@ -211,7 +211,7 @@ async fn read(client: &Client, path: &str, name: &str) -> Result<Option<Json>, S
     found.map(|found| found.rows).map_err(|error| error.to_string())
 }
 
-/// Returns host and port of the agent's gRPC interface.
+/// Returns the host and port of the agent's gRPC interface.
 fn grpc_address(given: Option<&str>, parsed: &Parsed, reported: &Json) -> Result<(String, u16), String> {
     let Some(given) = given else {
         let port = reported["Port"].as_i64().unwrap_or_default();

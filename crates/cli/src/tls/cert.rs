@@ -122,7 +122,7 @@ fn create(parsed: &Parsed) -> Outcome {
     Ok(Report::lines(lines))
 }
 
-/// Returns dNS names in Consul's order, then addresses.
+/// Returns the DNS names in Consul's order, then addresses.
 fn names(parsed: &Parsed, role: Role, dc: &str, domain: &str) -> Result<Vec<SanType>, Failure> {
     let mut names: Vec<String> = parsed.values("additional-dnsname").map(str::to_owned).collect();
     if let Some(node) = parsed.text("node") {

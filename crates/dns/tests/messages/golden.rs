@@ -97,7 +97,7 @@ fn answers_are_as_recorded() {
     }
     let recorded = std::fs::read_to_string(path).expect("the recorded answers");
     for (got, expected) in out.lines().zip(recorded.lines()) {
-        assert_eq!(got, expected, "with UPDATE_GOLDEN=1 the file is written anew");
+        assert_eq!(got, expected, "with UPDATE_GOLDEN=1 the file is written again");
     }
     assert_eq!(out.lines().count(), recorded.lines().count());
 }
