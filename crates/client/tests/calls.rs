@@ -119,9 +119,10 @@ async fn the_response_of_an_https_port_is_explained() {
 
 #[tokio::test]
 async fn connection_failures_and_missing_responses_are_distinguished() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    drop(listener);
+    // A socket that does not listen refuses connections and keeps its port from other tests.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = closed.local_addr().unwrap();
     let client = Client::new(&format!("http://{address}")).unwrap();
     let wanted = format!("Put \"http://{address}/v1/agent/leave\": dial tcp {address}: connect: connection refused");
     assert_eq!(client.leave().await.unwrap_err().to_string(), wanted);

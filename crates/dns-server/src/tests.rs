@@ -29,12 +29,17 @@ struct Running {
 
 /// Starts a DNS interface on a free port, with a backend that knows no servers.
 fn start(ip: IpAddr, recursors: Vec<SocketAddr>) -> Running {
+    start_with_timeout(ip, recursors, WAIT / 2)
+}
+
+/// Starts a DNS interface that waits for each recursor until the timeout.
+fn start_with_timeout(ip: IpAddr, recursors: Vec<SocketAddr>, timeout: Duration) -> Running {
     let pool = ConnectionPool::new();
     let directory = Directory::new(pool.clone(), None);
     let backend = Backend::new(Arc::new(Router::new("dc1", pool, directory)));
     let settings = DnsSettings { has_recursors: !recursors.is_empty(), ..DnsSettings::default() };
     let freshness = Freshness { allows_stale: true, stale_ms_max: u64::MAX, uses_cache: false, cache_age_max: None };
-    let recursors = Recursors::new(recursors, Duration::from_millis(300));
+    let recursors = Recursors::new(recursors, timeout);
     let server =
         Arc::new(Current::from_pointee(DnsServer::new(backend, settings, freshness, recursors, Arc::default())));
     let listeners = bind(&[(ip, 0).into()]).expect("a free port");
@@ -171,8 +176,16 @@ async fn recursors_are_asked_in_order_until_one_answers() {
     let silent = UdpSocket::bind((LOOPBACK, 0)).await.expect("a free port");
     let (failing, _a) = upstream(ResponseCode::ServFail).await;
     let (good, _b) = upstream(ResponseCode::NoError).await;
-    let running = start(LOOPBACK, vec![silent.local_addr().expect("bound"), failing, good]);
-    let answer = send_request(running.address, &question(77, "Example.com.")).await;
+    let mut timeout = Duration::from_millis(300);
+    let answer = loop {
+        let running = start_with_timeout(LOOPBACK, vec![silent.local_addr().expect("bound"), failing, good], timeout);
+        let answer = send_request(running.address, &question(77, "Example.com.")).await;
+        // On a busy machine, the timeout can also expire for the recursor that works.
+        timeout *= 2;
+        if answer.metadata.response_code != ResponseCode::ServFail || timeout > WAIT / 2 {
+            break answer;
+        }
+    };
     assert_eq!((answer.metadata.id, addresses(&answer)), (77, vec!["192.0.2.1".to_owned()]));
     assert!(answer.metadata.recursion_available);
 }

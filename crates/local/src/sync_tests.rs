@@ -250,6 +250,17 @@ async fn changes_during_a_partition_are_synchronized_afterwards() {
     until(&catalog, |c| is_current(c) && !c.services.contains("gone")).await;
 }
 
+/// Checks that the catalog matches the condition when `wait_for_sync` returns, or later if that wait timed out.
+async fn assert_synced(local: &LocalAgent, catalog: &Mutex<Catalog>, wanted: impl Fn(&Catalog) -> bool) {
+    let started = std::time::Instant::now();
+    local.wait_for_sync().await;
+    if started.elapsed() >= crate::limits::CATALOG_WAIT_MAX {
+        until(catalog, &wanted).await;
+    }
+    let catalog = catalog.lock().expect("not poisoned");
+    assert!(wanted(&catalog), "{catalog:?}");
+}
+
 #[tokio::test]
 async fn the_catalog_has_what_was_registered_once_it_is_awaited() {
     let catalog: Arc<Mutex<Catalog>> = Arc::default();
@@ -260,11 +271,9 @@ async fn the_catalog_has_what_was_registered_once_it_is_awaited() {
         async move {
             let spec = service(&format!(r#"{{"Name":"{name}","Check":{{"TTL":"1h"}}}}"#));
             local.register_service(&spec, Source::Remote, false).await.expect("registered");
-            local.wait_for_sync().await;
-            assert!(catalog.lock().expect("not poisoned").services.contains(&name), "{name}");
+            assert_synced(&local, &catalog, |c| c.services.contains(&name)).await;
             local.deregister_service(&name.as_str().into()).await.expect("removed");
-            local.wait_for_sync().await;
-            assert!(!catalog.lock().expect("not poisoned").services.contains(&name), "{name}");
+            assert_synced(&local, &catalog, |c| !c.services.contains(&name)).await;
         }
     };
     // Wait until the synchronization task is running, as it is in a real agent before it serves requests.

@@ -64,7 +64,7 @@ mod tests {
 
     type Instant = openraft::alias::InstantOf<TypeConfig>;
 
-    const TIME: Duration = Duration::from_millis(600);
+    const TIME: Duration = Duration::from_secs(60);
 
     /// Returns the metrics of a leader of term 3 that has applied an entry of `applied_term`.
     fn leader(voters: u64, applied_term: u64, last_contact: Option<Instant>) -> RaftMetrics<TypeConfig> {

@@ -1,6 +1,7 @@
 //! Tests of the listener: limits, slow and disconnecting clients, and graceful shutdown.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Instant;
 
 use axum::routing::{get, put};
@@ -18,7 +19,10 @@ struct Running {
 }
 
 fn start(router: Router, per_client_max: usize, waits: Timeouts) -> Running {
-    let listeners = bind(&["127.0.0.1:0".parse().expect("an address")], None).expect("a free port");
+    // Each server has its own address, so that no other test takes its port after it stops.
+    static NEXT: AtomicU8 = AtomicU8::new(1);
+    let address = format!("127.0.80.{}:0", NEXT.fetch_add(1, Ordering::Relaxed));
+    let listeners = bind(&[address.parse().expect("an address")], None).expect("a free port");
     let address = listeners[0].local_addr().expect("bound");
     let stop = CancellationToken::new();
     let ended =
@@ -122,17 +126,28 @@ async fn a_request_is_aborted_when_its_client_disconnects() {
 }
 
 #[tokio::test]
-async fn stopping_waits_for_requests_and_then_aborts_them() {
+async fn stopping_closes_idle_connections_without_waiting_for_requests() {
     let (sender, mut events) = mpsc::unbounded_channel();
-    let running = start(hanging(sender), 0, WAITS);
+    let long = Duration::from_secs(3600);
+    let running = start(hanging(sender), 0, Timeouts { head: long, stop: long });
     let mut idle = connect(running.address, OK).await;
     read_ok(&mut idle).await;
     let _hanging = connect(running.address, HANG).await;
     assert_eq!(events.recv().await, Some("reached"));
+    running.stop.cancel();
+    let rest = tokio::time::timeout(Duration::from_secs(60), read_all(idle)).await;
+    assert_eq!(rest.expect("the idle connection does not wait for the hanging one"), "");
+    assert!(events.try_recv().is_err(), "the request still runs");
+}
+
+#[tokio::test]
+async fn stopping_waits_for_requests_and_then_aborts_them() {
+    let (sender, mut events) = mpsc::unbounded_channel();
+    let running = start(hanging(sender), 0, WAITS);
+    let _hanging = connect(running.address, HANG).await;
+    assert_eq!(events.recv().await, Some("reached"));
     let begun = Instant::now();
     running.stop.cancel();
-    assert_eq!(read_all(idle).await, "", "an idle connection is closed at once");
-    assert!(begun.elapsed() < WAITS.stop, "the idle connection waited for the hanging one");
     running.ended.await.expect("no panic").expect("no error");
     assert!(begun.elapsed() >= WAITS.stop);
     assert_eq!(events.recv().await, Some("dropped"));

@@ -35,7 +35,7 @@ impl Files {
             cert_file: Some(self.path("cert.pem")),
             key_file: Some(self.path("key.pem")),
             ca_file: Some(self.path("cert.pem")),
-            handshake_timeout: Duration::from_millis(500),
+            handshake_timeout: Duration::from_secs(60),
             ..TlsProtocol::default()
         };
         Tls { https: change(https), ..Tls::default() }
@@ -112,7 +112,8 @@ async fn clients_without_a_required_certificate_are_rejected() {
 #[tokio::test]
 async fn an_unresponsive_client_times_out() {
     let files = files();
-    let server = load(&files.settings()).expect("usable");
+    let handshake_timeout = Duration::from_millis(500);
+    let server = load(&files.https(|settings| TlsProtocol { handshake_timeout, ..settings })).expect("usable");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback can be bound");
     let _silent = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
     let (stream, _) = listener.accept().await.expect("a client");

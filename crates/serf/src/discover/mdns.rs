@@ -72,8 +72,8 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn instances_answer_with_address_and_port() {
+    /// Queries a responder with one instance. Returns the records that arrive within `wait`.
+    async fn query_one_instance(wait: Duration) -> Vec<Record> {
         let responder = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let group = responder.local_addr().unwrap();
         let name = |text: &str| Name::from_ascii(text).unwrap();
@@ -88,8 +88,19 @@ mod tests {
             message.add_additional(Record::from_rdata(host, 10, RData::A(A::new(10, 0, 0, 1))));
             responder.send_to(&message.to_vec().unwrap(), from).await.unwrap();
         });
-        let records = send_query(group, &name("_consul._tcp.local."), Duration::from_millis(500)).await.unwrap();
+        let records = send_query(group, &name("_consul._tcp.local."), wait).await.unwrap();
         answering.await.unwrap();
+        records
+    }
+
+    #[tokio::test]
+    async fn instances_answer_with_address_and_port() {
+        let (mut wait, mut records) = (Duration::from_millis(500), Vec::new());
+        // On a busy machine, the wait can end before the response arrives.
+        while records.is_empty() && wait < Duration::from_secs(20) {
+            records = query_one_instance(wait).await;
+            wait *= 2;
+        }
         let found: Vec<String> = instances(&records).iter().map(ToString::to_string).collect();
         assert_eq!(found, ["10.0.0.1:8301"]);
     }

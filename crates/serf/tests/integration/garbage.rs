@@ -30,9 +30,9 @@ async fn pool(name: &str) -> Pool {
     Pool::start(config).await.unwrap()
 }
 
-/// Returns the CPU time used by this process.
+/// Returns the CPU time of this thread, which runs all tasks of the test. Other tests run in the same process.
 fn cpu() -> Duration {
-    let usage = getrusage(UsageWho::RUSAGE_SELF).unwrap();
+    let usage = getrusage(UsageWho::RUSAGE_THREAD).unwrap();
     let both = usage.user_time() + usage.system_time();
     Duration::from_micros(u64::try_from(both.num_microseconds()).unwrap())
 }
@@ -48,7 +48,7 @@ async fn valid_join_is_quick(target: &Pool, name: &str) {
     valid.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn garbage_does_not_stop_the_pool() {
     let target = pool("target").await;
     let addr = target.local().addr;

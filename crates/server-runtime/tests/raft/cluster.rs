@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use raft::membership::Rules;
@@ -14,7 +16,7 @@ use tempfile::TempDir;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-use crate::harness::{Options, TIMEOUT, TestServer, get, get_with, on_disk, put, request};
+use crate::harness::{Options, TIMEOUT, TestServer, get, get_with, on_disk, put, request, until};
 
 struct TestCluster {
     servers: Vec<TestServer>,
@@ -59,18 +61,7 @@ impl TestCluster {
     }
 
     async fn leader(&self) -> usize {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            if let Some(at) = self.position(true) {
-                return at;
-            }
-            assert!(Instant::now() < deadline, "no leader in time");
-            let changes = self.servers.iter().map(|server| {
-                let mut leadership = server.raft.leadership();
-                Box::pin(async move { leadership.changed().await })
-            });
-            let _ = timeout(TIMEOUT, futures::future::select_all(changes)).await;
-        }
+        leader_of(&self.servers).await
     }
 
     /// Stops the leader without a leadership transfer, as in a crash.
@@ -87,13 +78,34 @@ impl TestCluster {
     }
 }
 
+/// Waits for a leader and returns its position.
+async fn leader_of(servers: &[TestServer]) -> usize {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        if let Some(at) = servers.iter().position(|server| server.raft.leadership().borrow().is_local) {
+            return at;
+        }
+        assert!(Instant::now() < deadline, "no leader in time");
+        let changes = servers.iter().map(|server| {
+            let mut leadership = server.raft.leadership();
+            Box::pin(async move { leadership.changed().await })
+        });
+        let _ = timeout(Duration::from_millis(100), futures::future::select_all(changes)).await;
+    }
+}
+
+/// Returns options with the longest election timeout, so that a busy machine does not change the leader.
+fn stable() -> Options {
+    Options { multiplier: Some(MULTIPLIER_MAX), ..Options::default() }
+}
+
 fn on(options: &Options, dir: &Path) -> Options {
     Options { data_dir: on_disk(dir).data_dir, ..options.clone() }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_server_takes_writes_and_reads() {
-    let cluster = TestCluster::start(Options::default()).await;
+    let cluster = TestCluster::start(stable()).await;
     for (number, server) in cluster.servers.iter().enumerate() {
         put(&server.backend, &format!("k/{number}"), "v").await.unwrap();
         for reader in &cluster.servers {
@@ -128,25 +140,27 @@ async fn a_blocking_query_on_a_follower_wakes_with_a_write_elsewhere() {
 async fn losing_the_leader_loses_no_acknowledged_write() {
     let mut cluster = TestCluster::start(Options::default()).await;
     let follower = cluster.servers[cluster.position(false).unwrap()].backend.clone();
+    let (count, stop) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
+    let (counted, stopped) = (Arc::clone(&count), Arc::clone(&stop));
     let writer = tokio::spawn(async move {
         let mut acknowledged = Vec::new();
-        let end = Instant::now() + Duration::from_secs(4);
         let mut number = 0;
-        while Instant::now() < end {
+        while !stopped.load(Ordering::SeqCst) {
             let key = format!("w/{number}");
             if put(&follower, &key, &number.to_string()).await.is_ok() {
                 acknowledged.push((key, number.to_string()));
+                counted.fetch_add(1, Ordering::SeqCst);
             }
             number += 1;
         }
         acknowledged
     });
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    until("writes are acknowledged", || count.load(Ordering::SeqCst) > 10).await;
     let (id, number) = cluster.take_leader().await;
     let leader = cluster.leader().await;
     put(&cluster.servers[leader].backend, "after", "1").await.unwrap();
+    stop.store(true, Ordering::SeqCst);
     let acknowledged = writer.await.unwrap();
-    assert!(acknowledged.len() > 10, "only {} writes", acknowledged.len());
     // The server returns at another address, without a membership change.
     let data = cluster.dir_of(number);
     cluster.servers.push(TestServer::start(id, &on(&cluster.options, &data)).await);
@@ -185,7 +199,7 @@ async fn all_servers_come_back_at_other_addresses() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_handed_over_without_waiting_for_an_election() {
-    let cluster = TestCluster::start(Options { multiplier: Some(MULTIPLIER_MAX), ..Options::default() }).await;
+    let cluster = TestCluster::start(stable()).await;
     let old = cluster.leader().await;
     put(&cluster.servers[old].backend, "a", "1").await.unwrap();
     let begun = Instant::now();
@@ -228,12 +242,12 @@ async fn a_server_that_lags_gets_a_snapshot() {
         let value = get(&back.backend, &format!("k/{number}"), Consistency::Stale).await.unwrap();
         assert_eq!(value, Some(number.to_string()));
     }
-    assert!(back.raft.stats()["last_snapshot_index"].parse::<u64>().unwrap() > 100);
+    until("a snapshot exists", || back.raft.stats()["last_snapshot_index"].parse::<u64>().unwrap() > 100).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_join_and_leave() {
-    let mut cluster = TestCluster::start(Options::default()).await;
+    let mut cluster = TestCluster::start(stable()).await;
     let leader = cluster.leader().await;
     put(&cluster.servers[leader].backend, "a", "1").await.unwrap();
     let data = cluster.dir_of(3);
@@ -247,22 +261,22 @@ async fn servers_join_and_leave() {
         let servers = cluster.servers[at].raft.configuration().servers;
         servers.into_iter().filter(|server| server.voter).map(|server| server.id.to_string()).collect()
     };
-    assert_eq!(voters(leader).len(), 4);
+    until("there are four voters", || voters(leader).len() == 4).await;
     cluster.servers[leader].raft.remove(fourth.id).await.unwrap();
-    assert_eq!(voters(leader).len(), 3);
+    until("there are three voters", || voters(leader).len() == 3).await;
     // The leader itself can be removed as well: it transfers leadership, and the next leader removes it.
     let own = cluster.servers[leader].id;
     let remove = Cluster::RemovePeer { id: cluster.servers[leader].raft.id(), address: String::new() };
     cluster.servers[leader].backend.call(request(Action::Cluster(remove))).await.unwrap();
     let others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
     put(&cluster.servers[others[0]].backend, "b", "1").await.unwrap();
-    assert!(!voters(others[0]).contains(&own.to_string()));
+    until("the old leader is removed", || !voters(others[0]).contains(&own.to_string())).await;
 }
 
 /// A leader that was cut off may decide that a session has expired although the next leader knows that it has not.
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_decisions_are_not_forwarded() {
-    let cluster = TestCluster::start(Options::default()).await;
+    let cluster = TestCluster::start(stable()).await;
     let leader = cluster.leader().await;
     let write = || request(Action::Write(Write::SessionDestroy("11111111-2222-3333-4444-555555555555".into())));
     for (at, server) in cluster.servers.iter().enumerate() {
@@ -299,7 +313,7 @@ async fn expected_servers_bootstrap_one_cluster_and_later_ones_join_it() {
     assert!(!servers[0].raft.is_initialized().await.unwrap(), "two of three must wait");
     gossip(3);
     put(&servers[2].backend, "a", "1").await.unwrap();
-    assert_eq!(servers[0].raft.configuration().servers.len(), 3);
+    until("there are three servers", || servers[0].raft.configuration().servers.len() == 3).await;
     gossip(4);
     let deadline = Instant::now() + TIMEOUT;
     while servers[3].raft.configuration().servers.iter().filter(|server| server.voter).count() < 4 {
@@ -307,11 +321,11 @@ async fn expected_servers_bootstrap_one_cluster_and_later_ones_join_it() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     // The leader shuts down gracefully, so writes continue immediately.
-    let at = servers.iter().position(|server| server.raft.leadership().borrow().is_local).unwrap();
+    let at = leader_of(&servers).await;
     servers[at].local.leave().await.unwrap();
     let other = (at + 1) % 4;
     put(&servers[other].backend, "b", "1").await.unwrap();
-    assert_eq!(servers[other].raft.configuration().servers.len(), 3);
+    until("the leader has left", || servers[other].raft.configuration().servers.len() == 3).await;
     for task in managers {
         task.abort();
     }

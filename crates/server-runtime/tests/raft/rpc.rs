@@ -42,11 +42,12 @@ async fn a_client_without_servers_returns_an_error() {
 async fn a_client_switches_from_failed_servers() {
     let server = one_server().await;
     let (backend, directory) = client();
-    let gone = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    // A socket that does not listen refuses connections and keeps its port from other tests.
+    let gone = tokio::net::TcpSocket::new_v4().unwrap();
+    gone.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let mut dead = server.as_known();
     dead.id = Uuid::new_v4().to_string().into();
     dead.address = gone.local_addr().unwrap();
-    drop(gone);
     directory.update_from_gossip(vec![dead, server.as_known()]);
     for number in 0..10 {
         put(&backend, &format!("k/{number}"), "v").await.unwrap();

@@ -3,7 +3,7 @@
 use server::request::{Action, Cluster, Consistency, ErrorKind, ReadOptions, Response};
 use uuid::Uuid;
 
-use crate::harness::{Options, TestServer, get, get_with, on_disk, put, request};
+use crate::harness::{Options, TestServer, get, get_with, on_disk, put, request, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_in_memory_server_responds_once_bootstrapped() {
@@ -80,7 +80,7 @@ async fn a_snapshot_replaces_the_log_and_survives_a_restart() {
     for number in 0..300 {
         put(&server.backend, &format!("k/{number}"), &number.to_string()).await.unwrap();
     }
-    assert_ne!(server.raft.stats()["last_snapshot_index"], "0");
+    until("a snapshot exists", || server.raft.stats()["last_snapshot_index"] != "0").await;
     server.stop().await;
     assert!(dir.path().join("raft/snapshots/current.snap").exists());
     let server = TestServer::start(id, &options).await;

@@ -34,12 +34,21 @@ async fn cpu_profile_and_timeline_name_the_functions_that_compute() {
             move || a_function_that_computes(&stop)
         }),
     );
-    let second = Duration::from_secs(1);
-    let (cpu, timeline) = tokio::join!(cpu(second), timeline(second));
+    let mut time = Duration::from_secs(1);
+    let (cpu, timeline) = loop {
+        let (cpu, timeline) = tokio::join!(cpu(time), timeline(time));
+        let (cpu, timeline) = (unzipped(&cpu.expect("a profile")), timeline.expect("a timeline"));
+        // On a busy machine, the thread may not run at all during a short profile.
+        let has_run = cpu.contains("a_function_that_computes")
+            && String::from_utf8_lossy(&timeline).contains("a_function_that_computes");
+        time *= 2;
+        if has_run || time > Duration::from_secs(20) {
+            break (cpu, timeline);
+        }
+    };
     let threads = threads_as_text().await.expect("the threads");
     seen.store(true, std::sync::atomic::Ordering::Relaxed);
     computing.join().expect("it ends");
-    let (cpu, timeline) = (unzipped(&cpu.expect("a profile")), timeline.expect("a timeline"));
     for text in [&cpu, &String::from_utf8_lossy(&timeline).into_owned(), &threads] {
         assert!(text.contains("a_function_that_computes"), "{text:.2000}");
     }

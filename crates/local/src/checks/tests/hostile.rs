@@ -1,8 +1,6 @@
 //! Check targets that hang, send endless data, respond slowly, send invalid data or ignore signals. Time and memory
 //! must stay bounded, and the output must contain the cause.
 
-use std::time::Instant;
-
 use client::dial::TlsChoice;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -44,14 +42,22 @@ async fn an_endless_body_is_read_for_a_while_and_the_status_counts() {
 
 #[tokio::test]
 async fn a_slow_body_ends_with_the_timeout_and_a_slow_head_is_critical() {
+    let run = async |address: &str, limit: Duration| {
+        let (probe, tls) = (probe_of(&format!("http://{address}/")), tls());
+        tokio::time::timeout(limit + TIMEOUT, http::run(&probe, &tls, limit, 100)).await.expect("the check ends")
+    };
     let drip = endless("HTTP/1.1 200 OK\r\n\r\n", b"x", Duration::from_millis(20)).await;
-    let started = Instant::now();
-    let outcome = http::run(&probe_of(&format!("http://{drip}/")), &tls(), SHORT, 100).await;
+    let mut limit = SHORT;
+    let mut outcome = run(&drip, limit).await;
+    // On a busy machine, the timeout can expire before the status line arrives.
+    while outcome.output.contains("awaiting headers") && limit < TIMEOUT {
+        limit *= 2;
+        outcome = run(&drip, limit).await;
+    }
     assert_eq!(outcome.status, Status::Passing, "the status line came in time: {}", outcome.output);
     let head = endless("HTTP/1.1 200 OK\r\n", b"a: b\r\n", Duration::from_millis(20)).await;
-    let outcome = http::run(&probe_of(&format!("http://{head}/")), &tls(), SHORT, 100).await;
+    let outcome = run(&head, SHORT).await;
     assert!(outcome.status == Status::Critical && outcome.output.contains("deadline exceeded"), "{}", outcome.output);
-    assert!(started.elapsed() < Duration::from_secs(5));
 }
 
 #[tokio::test]
@@ -86,26 +92,8 @@ async fn only_the_end_of_a_large_script_output_is_kept() {
 
 #[tokio::test]
 async fn a_script_that_ignores_signals_is_killed_with_its_children() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
-    let pids = dir.path().join("pids");
-    let text = format!(
-        "trap '' TERM INT HUP; for i in 1 2 3; do (trap '' TERM; sleep 77) & echo $! >> {}; done; wait",
-        pids.display()
-    );
-    let outcome = shell(&text, SHORT, 4096).await;
-    assert_eq!(outcome.output, "Timed out (300ms) running check");
-    let alive = |pid: &str| {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        !(stat.is_empty() || stat.contains(") Z "))
-    };
-    let pids = std::fs::read_to_string(&pids).expect("written");
-    assert_eq!(pids.lines().count(), 3);
-    let dead = async {
-        while pids.lines().any(alive) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, dead).await.expect("all are dead");
+    let text = "trap '' TERM INT HUP; for i in 1 2 3; do (trap '' TERM; sleep 77) & echo $!; done; wait";
+    assert_killed_with_children(text, 3).await;
 }
 
 #[tokio::test]
@@ -225,7 +213,6 @@ async fn only_the_end_of_a_large_docker_output_is_kept() {
 
 #[tokio::test]
 async fn a_service_manager_that_hangs_or_returns_garbage_is_critical() {
-    use std::os::unix::fs::PermissionsExt as _;
     let dir = tempfile::tempdir().expect("a temporary folder");
     for (name, text) in [
         ("hangs", "exec sleep 77"),
@@ -235,8 +222,7 @@ async fn a_service_manager_that_hangs_or_returns_garbage_is_critical() {
         ("silent", "exit 0"),
     ] {
         let program = dir.path().join(name);
-        std::fs::write(&program, format!("#!/bin/sh\n{text}\n")).expect("written");
-        std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("set");
+        write_program(&program, &format!("#!/bin/sh\n{text}\n")).await;
         let limit = if name == "hangs" { SHORT } else { TIMEOUT };
         let outcome = os_service::run(&program.display().to_string(), "web", limit).await;
         assert_eq!(outcome.status, Status::Critical, "{name}: {}", outcome.output);

@@ -2,7 +2,6 @@
 //! servers are small implementations on loopback.
 
 use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt as _;
 use std::sync::{Arc, Mutex};
 
 use ::http::{HeaderMap, Request, Response as HttpResponse};
@@ -89,7 +88,8 @@ async fn udp_passes_unless_refused() {
     let address = silent.local_addr().expect("bound").to_string();
     let passing = Outcome { status: Status::Passing, output: format!("UDP connect {address}: Success") };
     assert_eq!(udp::run(&address).await, passing);
-    drop(silent);
+    // A connected socket refuses all other senders and keeps its port from other tests.
+    silent.connect("127.0.0.1:1").await.expect("connected");
     let refused = Outcome { status: Status::Critical, output: format!("udp {address}: connection refused") };
     assert_eq!(udp::run(&address).await, refused);
     assert_eq!(udp::run("nohost").await.output, "dial udp: address nohost: missing port in address");
@@ -248,8 +248,7 @@ async fn the_service_manager_is_asked_for_the_state() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let program = dir.path().join("systemctl");
     let script = "#!/bin/sh\n[ \"$1 $2\" = 'is-active --' ] || exit 9\necho \"$3\"\n[ \"$3\" = active ] || exit 3\n";
-    std::fs::write(&program, script).expect("written");
-    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("made a program");
+    write_program(&program, script).await;
     let program = program.display().to_string();
     for (state, status) in [
         ("active", Status::Passing),

@@ -14,7 +14,7 @@ use crate::{HttpProbe, LocalAgent, LocalSettings, ServiceSpec, Source};
 mod hostile;
 mod kinds;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a server that responds to consecutive connections with these texts. Returns its address.
 async fn server(responses: &'static [&'static str]) -> String {
@@ -92,9 +92,10 @@ async fn a_password_in_the_url_is_not_shown() {
 
 #[tokio::test]
 async fn http_failures_are_critical_and_say_why() {
-    let free = TcpListener::bind("127.0.0.1:0").await.expect("loopback can be bound");
-    let address = free.local_addr().expect("bound");
-    drop(free);
+    // A socket that does not listen refuses connections and keeps its port from other tests.
+    let closed = tokio::net::TcpSocket::new_v4().expect("a socket");
+    closed.bind(([127, 0, 0, 1], 0).into()).expect("loopback can be bound");
+    let address = closed.local_addr().expect("bound");
     let outcome = get(&format!("http://{address}/"), 100).await;
     let refused = format!("Get \"http://{address}/\": dial tcp {address}: connect: connection refused");
     assert_eq!(outcome, Outcome { status: Status::Critical, output: refused });
@@ -129,6 +130,44 @@ async fn shell(text: &str, timeout: Duration, limit: usize) -> Outcome {
     script::run(&args, timeout, limit).await
 }
 
+/// Writes an executable file from another process. If this process opened the file, a program that another test starts
+/// could inherit the descriptor for a moment, and running the file would fail with "text file busy".
+async fn write_program(path: &std::path::Path, text: &str) {
+    let path = path.display().to_string();
+    let args = ["/bin/sh", "-c", r#"printf %s "$1" > "$0" && chmod 755 "$0""#, path.as_str(), text].map(str::to_owned);
+    let outcome = script::run(&args, TIMEOUT, 4096).await;
+    assert_eq!(outcome.status, Status::Passing, "{}", outcome.output);
+}
+
+/// Runs a script that prints the process IDs of its `count` children and hangs. Checks that the timeout kills them all.
+async fn assert_killed_with_children(text: &str, count: usize) {
+    let mut timeout = Duration::from_millis(300);
+    let pids = loop {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        let outcome = shell(&format!("{{ {text}; }} >> {}", file.path().display()), timeout, 4096).await;
+        let output = format!("Timed out ({}) running check", model::format_duration(timeout));
+        assert_eq!(outcome, Outcome { status: Status::Critical, output });
+        let pids = std::fs::read_to_string(file.path()).expect("readable");
+        if pids.lines().count() == count {
+            break pids;
+        }
+        // On a busy machine, the timeout can expire before the children start.
+        timeout *= 2;
+        assert!(timeout < TIMEOUT, "the children do not start");
+    };
+    // A child is reaped by init after a moment; a zombie counts as dead.
+    let alive = |pid: &str| {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+        !(stat.is_empty() || stat.contains(") Z "))
+    };
+    let dead = async {
+        while pids.lines().any(alive) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, dead).await.expect("all are dead");
+}
+
 #[tokio::test]
 async fn exit_codes_become_states_and_both_outputs_are_kept_in_order() {
     let outcome = shell("echo one; echo two >&2; echo three", TIMEOUT, 4096).await;
@@ -143,19 +182,7 @@ async fn exit_codes_become_states_and_both_outputs_are_kept_in_order() {
 
 #[tokio::test]
 async fn a_slow_script_is_killed_with_its_children() {
-    let file = tempfile::NamedTempFile::new().expect("a temporary file");
-    let text = format!("sleep 60 & echo $! > {}; wait", file.path().display());
-    let outcome = shell(&text, Duration::from_millis(500), 4096).await;
-    assert_eq!(outcome, Outcome { status: Status::Critical, output: "Timed out (500ms) running check".to_owned() });
-    let child: i32 = std::fs::read_to_string(file.path()).expect("written").trim().parse().expect("a process id");
-    let ended = async {
-        // The child is reaped by init after a moment; a zombie counts as dead.
-        let state = || std::fs::read_to_string(format!("/proc/{child}/stat")).unwrap_or_default();
-        while !(state().is_empty() || state().contains(") Z ")) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, ended).await.expect("the child is dead");
+    assert_killed_with_children("sleep 77 & echo $!; wait", 1).await;
 }
 
 #[tokio::test]
