@@ -225,6 +225,12 @@ impl Secured {
             let response = http::request(address.port(8500), "GET", "/v1/acl/token/self", &headers, b"")?;
             if response.status == 200 { Ok(()) } else { Err(response.text()) }
         });
+        // Sessions require this check.
+        eventually("the registration of the node", TIMEOUT, || {
+            let headers = [("X-Consul-Token", TOKEN)];
+            let checks = http::request(address.port(8500), "GET", "/v1/health/node/n1", &headers, b"")?.text();
+            if checks.contains("serfHealth") { Ok(()) } else { Err(checks) }
+        });
         Self { agent, authority, _dir: dir }
     }
 
@@ -253,6 +259,7 @@ fn client(name: &str) -> PathBuf {
 /// Runs the script of a client library: first without ACLs, then with a token and TLS.
 fn run_script(command: impl Fn() -> Command) {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
+    agent.wait_until_registered("n1");
     assert_eq!(run(command().arg(agent.address().to_string())).lines().last(), Some("all done"));
     let secured = Secured::start();
     let arguments = secured.arguments(&["ca.pem", "client.pem", "client.key"]);
@@ -289,6 +296,7 @@ fn the_node_client_works() {
 #[test]
 fn the_java_client_works() {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
+    agent.wait_until_registered("n1");
     let java = |arguments: &[String]| {
         let mut java = Command::new("java");
         java.arg("-cp").arg(format!("{}/*", programs().join("java").display()));

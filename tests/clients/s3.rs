@@ -82,10 +82,7 @@ fn stop(child: &Child) {
 fn snapshots_go_to_a_bucket_and_the_oldest_go() {
     let gateway = Gateway::start();
     let server = Agent::server(&Program::ours(), &["-node=n1"]);
-    eventually("the server to be in its catalog", TIMEOUT, || {
-        let node = server.get_json("/v1/catalog/node/n1");
-        if node.is_null() { Err("not yet".to_owned()) } else { Ok(()) }
-    });
+    server.wait_until_registered("n1");
     server.put("/v1/kv/kept", "in the bucket");
     let scratch = tempfile::tempdir().expect("a folder");
     let own = gateway.bucket().join("my snapshots/x+y");

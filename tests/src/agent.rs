@@ -157,6 +157,39 @@ impl Agent {
         response.text()
     }
 
+    /// Sends a request, which must return status 200, and repeats it if an election made it fail. The request may be
+    /// applied more than once.
+    ///
+    /// # Panics
+    /// Panics after any other error, or after the timeout.
+    pub fn request_with_retry(&self, method: &str, path: &str, body: &[u8]) -> http::Response {
+        let response = eventually(&format!("{method} {path}"), TIMEOUT, || match self.request(method, path, body)? {
+            response if response.status == 500 && response.text().contains("leader") => Err(response.text()),
+            response => Ok(response),
+        });
+        assert_eq!(response.status, 200, "{method} {path}: {}", response.text());
+        response
+    }
+
+    /// Like [`Agent::put`], with the retries of [`Agent::request_with_retry`].
+    ///
+    /// # Panics
+    /// Panics when the request fails.
+    pub fn put_with_retry(&self, path: &str, body: &str) -> String {
+        self.request_with_retry("PUT", path, body.as_bytes()).text()
+    }
+
+    /// Waits until a node and its `serfHealth` check are registered, which sessions require.
+    ///
+    /// # Panics
+    /// Panics after the timeout.
+    pub fn wait_until_registered(&self, node: &str) {
+        eventually("the registration of the node", TIMEOUT, || {
+            let checks = self.request("GET", &format!("/v1/health/node/{node}"), b"")?;
+            if checks.text().contains("serfHealth") { Ok(()) } else { Err(checks.text()) }
+        });
+    }
+
     /// Waits until the agent responds and knows a leader. Returns the leader's RPC address.
     ///
     /// # Panics

@@ -33,6 +33,20 @@ fn writes(cluster: &Cluster) {
     });
 }
 
+/// Makes a server the leader with the command. On a busy machine, a transfer can time out or another election can follow.
+fn transfer_leadership(cluster: &Cluster, to: usize, id: &str) {
+    eventually("the transfer of the leadership", TIMEOUT, || {
+        let server = &cluster.servers[to];
+        if cluster.leader() == to {
+            let output = server.command(&["operator", "raft", "transfer-leader"]);
+            return Err(format!("it was the leader already: {output:?}"));
+        }
+        let output = server.command(&["operator", "raft", "transfer-leader", "-id", id]);
+        let is_done = output.status.success() && String::from_utf8_lossy(&output.stdout).contains("Success");
+        if is_done && cluster.leader() == to { Ok(()) } else { Err(format!("{output:?}")) }
+    });
+}
+
 #[test]
 fn servers_become_voters_when_stable_and_replicas_never() {
     let program = Program::ours();
@@ -53,7 +67,13 @@ fn servers_become_voters_when_stable_and_replicas_never() {
         }
     });
     assert_eq!((&health["Healthy"], &health["FailureTolerance"]), (&true.into(), &1.into()), "{health}");
-    let state = cluster.servers[leader].get_json("/v1/operator/autopilot/state");
+    let (leader, state) = eventually("the state to name the leader", TIMEOUT, || {
+        let leader = cluster.leader();
+        let state = cluster.servers[leader].request_with_retry("GET", "/v1/operator/autopilot/state", b"").json();
+        let servers = state["Servers"].as_object().cloned().unwrap_or_default();
+        let is_named = servers.values().any(|it| it["Name"] == name(leader) && it["Status"] == "leader");
+        if is_named && servers.len() == 5 { Ok((leader, state)) } else { Err(state.to_string()) }
+    });
     let servers = state["Servers"].as_object().expect("servers");
     let of = |wanted: usize| servers.values().find(|it| it["Name"] == name(wanted)).expect("it is there");
     assert_eq!((&of(4)["ReadReplica"], &of(4)["NodeType"]), (&true.into(), &"read-replica".into()), "{state}");
@@ -62,7 +82,7 @@ fn servers_become_voters_when_stable_and_replicas_never() {
 
     // The stabilization time is a cluster-wide setting, so a waiting server does not need a restart.
     let changed = r#"{"ServerStabilizationTime": "1s", "LastContactThreshold": "2s", "MaxTrailingLogs": 250}"#;
-    assert_eq!(cluster.servers[leader].put("/v1/operator/autopilot/configuration", changed).trim(), "true");
+    assert_eq!(cluster.servers[leader].put_with_retry("/v1/operator/autopilot/configuration", changed).trim(), "true");
     wait_for(&cluster, "the fourth to vote", &voters(&[(3, true), (4, false)]));
     let response = cluster.servers[4].request("GET", "/v1/kv/?keys&stale", b"").expect("a replica answers");
     assert!(matches!(response.status, 200 | 404), "{}", response.text());
@@ -103,7 +123,7 @@ fn another_server_of_the_zone_is_promoted() {
     wait_for(&cluster, "a standby", &rows(&[&others[..], &[(voter, true), (3, false)]].concat()));
     let leader = cluster.leader();
     let standby = eventually("the zone of the standby", TIMEOUT, || {
-        let state = cluster.servers[leader].get_json("/v1/operator/autopilot/state");
+        let state = cluster.servers[leader].request_with_retry("GET", "/v1/operator/autopilot/state", b"").json();
         let servers = state["Servers"].as_object().cloned().unwrap_or_default();
         let found = servers.values().find(|it| it["Name"] == "n4" && it["NodeType"] == "zone-standby").cloned();
         found.ok_or_else(|| state.to_string())
@@ -150,12 +170,7 @@ fn leadership_and_peers_are_changed_by_hand() {
         let row = servers.iter().find(|row| row["Node"] == name(number)).expect("it is there");
         row["ID"].as_str().expect("an id").to_owned()
     };
-    let printed = cluster.servers[follower].output_of(&["operator", "raft", "transfer-leader", "-id", &id(follower)]);
-    assert!(printed.contains("Success"), "{printed}");
-    eventually("the new leader", TIMEOUT, || {
-        let now = cluster.leader();
-        if now == follower { Ok(()) } else { Err(now.to_string()) }
-    });
+    transfer_leadership(&cluster, follower, &id(follower));
     let wrong = cluster.servers[follower].command(&["operator", "raft", "transfer-leader", "-id", "none"]);
     assert!(!wrong.status.success());
     let gone = (0..3).find(|number| *number != follower).expect("another");
@@ -175,7 +190,8 @@ fn leadership_and_peers_are_changed_by_hand() {
 #[test]
 fn a_new_leader_does_not_add_a_removed_server_again() {
     let mut cluster = Cluster::start(&Program::ours(), 3, &["-hcl=autopilot { cleanup_dead_servers = false }"]);
-    let (leader, next) = (cluster.leader(), cluster.follower());
+    let leader = cluster.leader();
+    let next = (leader + 1) % 3;
     let gone = (0..3).find(|number| ![leader, next].contains(number)).expect("a third server");
     let configuration = cluster.servers[leader].get_json("/v1/operator/raft/configuration");
     let servers = configuration["Servers"].as_array().expect("servers");
@@ -187,8 +203,7 @@ fn a_new_leader_does_not_add_a_removed_server_again() {
     // Gossip still considers the server alive, so the next leader would add it if the removal were not stored.
     let removed = cluster.servers[leader].request("DELETE", &format!("/v1/operator/raft/peer?id={}", id(gone)), b"");
     assert_eq!(removed.expect("a response").status, 200);
-    let printed = cluster.servers[leader].output_of(&["operator", "raft", "transfer-leader", "-id", &id(next)]);
-    assert!(printed.contains("Success"), "{printed}");
+    transfer_leadership(&cluster, next, &id(next));
     let left = rows(&[(leader, true), (next, true)]);
     eventually("gossip to report the failure", TIMEOUT, || {
         assert_eq!(cluster.configuration(next), left);

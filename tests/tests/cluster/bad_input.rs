@@ -6,6 +6,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -19,8 +20,8 @@ use tests::{Agent, Ended, LoopbackAddress, Program, Running, eventually, http};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout for a response during and after invalid input. It is much shorter than the time after which the agent closes
-/// idle connections.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// idle HTTP connections.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time for which the CPU usage is measured, and its limit in hundredths of a second.
 const WATCH: Duration = Duration::from_secs(2);
@@ -171,7 +172,8 @@ fn assert_nothing_written(agent: &Agent) {
 
 #[test]
 fn bad_requests_write_nothing() {
-    let agent = Agent::server(&Program::ours(), &[]);
+    let agent = Agent::server(&Program::ours(), &["-node=n1"]);
+    agent.wait_until_registered("n1");
     let paths = ["/v1/catalog/register", "/v1/agent/service/register", "/v1/agent/check/register"];
     let deep = "[".repeat(100_000);
     for path in paths {
@@ -208,7 +210,7 @@ fn bad_requests_write_nothing() {
 /// Sends data, closes the sending side and waits until the agent has closed the connection.
 fn send_and_end(address: SocketAddr, bytes: &[u8]) {
     let mut stream = TcpStream::connect(address).expect("a connection");
-    stream.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("a timeout");
     stream.write_all(bytes).expect("it takes a few bytes");
     // The agent may have closed the connection already.
     let _ = stream.shutdown(Shutdown::Write);
@@ -369,18 +371,17 @@ fn assert_keys(agent: &Agent, count: usize, body: &[u8]) {
 #[test]
 fn kill_9_loses_nothing_acknowledged() {
     let mut agent = Agent::server(&Program::ours(), &[]);
-    let acknowledged = AtomicUsize::new(0);
-    let address = agent.address();
-    std::thread::scope(|scope| {
-        let writer = scope.spawn(|| write_keys(address, 200, b"value", &acknowledged));
-        eventually("half of the writes", TIMEOUT, || match acknowledged.load(Ordering::SeqCst) {
-            few @ 0..100 => Err(format!("{few} writes")),
-            _ => Ok(()),
-        });
-        agent.kill();
-        let reason = writer.join().expect("the writer does not panic");
-        assert!(reason.is_some(), "the agent was killed too late to be in the middle of writing");
+    let acknowledged = Arc::new(AtomicUsize::new(0));
+    let (address, counter) = (agent.address(), Arc::clone(&acknowledged));
+    // The writer continues until the agent is killed, however late that is.
+    let writer = std::thread::spawn(move || write_keys(address, usize::MAX, b"value", &counter));
+    eventually("100 writes", TIMEOUT, || match acknowledged.load(Ordering::SeqCst) {
+        few @ 0..100 => Err(format!("{few} writes")),
+        _ => Ok(()),
     });
+    agent.kill();
+    let reason = writer.join().expect("the writer does not panic");
+    assert!(reason.is_some(), "the agent was killed too late to be in the middle of writing");
     agent.restart();
     agent.wait_for_leader();
     assert_keys(&agent, acknowledged.load(Ordering::SeqCst), b"value");

@@ -77,7 +77,7 @@ fn a_server_restored_from_an_older_copy_catches_up() {
     let mut cluster = Cluster::start(&Program::ours(), 3, &[]);
     let (leader, server) = (cluster.leader(), cluster.follower());
     let write_and_wait = |cluster: &Cluster, value: &str| {
-        cluster.servers[leader].put("/v1/kv/key", value);
+        cluster.servers[leader].put_with_retry("/v1/kv/key", value);
         eventually(value, TIMEOUT, || match cluster.servers[server].request("GET", "/v1/kv/key?stale&raw", b"")? {
             response if response.text() == value => Ok(()),
             response => Err(response.text()),

@@ -24,8 +24,9 @@ fn every_agent_reaches_every_datacenter() {
     let client = client(&datacenters);
     let (near, far) = (datacenters.server(1), datacenters.server(2));
     assert_eq!(near.get_json("/v1/catalog/datacenters"), json!(["dc1", "dc2"]));
+    far.wait_until_registered("n2");
     for (agent, key) in [(near, "by-server"), (&client, "by-client")] {
-        assert_eq!(agent.put(&format!("/v1/kv/{key}?dc=dc2"), "one"), "true");
+        assert_eq!(agent.put_with_retry(&format!("/v1/kv/{key}?dc=dc2"), "one"), "true");
         assert_eq!(agent.request("GET", &format!("/v1/kv/{key}?dc=dc1"), b"").expect("an answer").status, 404);
         let found = agent.request("GET", &format!("/v1/kv/{key}?dc=dc2"), b"").expect("an answer");
         assert_eq!((found.status, &found.json()[0]["Value"]), (200, &json!("b25l")));
@@ -33,17 +34,17 @@ fn every_agent_reaches_every_datacenter() {
         let path = format!("/v1/kv/{key}?raw&dc=dc2&wait=30s&index={}", found.index());
         let woken = std::thread::scope(|scope| {
             let waiting = scope.spawn(|| agent.request("GET", &path, b"").expect("an answer"));
-            far.put(&format!("/v1/kv/{key}"), "two");
+            far.put_with_retry(&format!("/v1/kv/{key}"), "two");
             waiting.join().expect("no panic")
         });
         assert_eq!(woken.text(), "two");
 
-        let session = agent.put("/v1/session/create?dc=dc2", r#"{"Node": "n2"}"#);
+        let session = agent.put_with_retry("/v1/session/create?dc=dc2", r#"{"Node": "n2"}"#);
         let session: serde_json::Value = serde_json::from_str(&session).expect("JSON");
         let id = session["ID"].as_str().expect("an id");
-        assert_eq!(agent.put(&format!("/v1/kv/{key}?dc=dc2&acquire={id}"), "three"), "true");
+        assert_eq!(agent.put_with_retry(&format!("/v1/kv/{key}?dc=dc2&acquire={id}"), "three"), "true");
         assert_eq!(far.get_json(&format!("/v1/session/info/{id}"))[0]["Node"], "n2");
-        let txn = agent.put("/v1/txn?dc=dc2", &json!([{"KV": {"Verb": "get", "Key": key}}]).to_string());
+        let txn = agent.put_with_retry("/v1/txn?dc=dc2", &json!([{"KV": {"Verb": "get", "Key": key}}]).to_string());
         assert!(txn.contains(id), "{txn}");
 
         agent.put(&format!("/v1/event/fire/{key}?dc=dc2"), "payload");
@@ -53,11 +54,9 @@ fn every_agent_reaches_every_datacenter() {
         });
         assert_eq!(agent.get_json("/v1/event/list"), json!([]));
 
-        let saved = agent.request("GET", "/v1/snapshot?dc=dc2", b"").expect("an answer");
-        assert_eq!(saved.status, 200, "{}", saved.text());
-        far.put(&format!("/v1/kv/{key}"), "four");
-        let restored = agent.request("PUT", "/v1/snapshot?dc=dc2", &saved.body).expect("an answer");
-        assert_eq!(restored.status, 200, "{}", restored.text());
+        let saved = agent.request_with_retry("GET", "/v1/snapshot?dc=dc2", b"");
+        far.put_with_retry(&format!("/v1/kv/{key}"), "four");
+        agent.request_with_retry("PUT", "/v1/snapshot?dc=dc2", &saved.body);
         assert_eq!(agent.request("GET", &format!("/v1/kv/{key}?raw&dc=dc2"), b"").expect("an answer").text(), "three");
         let servers = agent.get_json("/v1/operator/raft/configuration?dc=dc2");
         assert_eq!(servers["Servers"].as_array().map(Vec::len), Some(3));
@@ -70,7 +69,7 @@ fn every_agent_reaches_every_datacenter() {
 fn another_server_answers_and_a_dead_datacenter_is_named() {
     let mut datacenters = Datacenters::start(&Program::ours(), &[1, 3], &[]);
     let client = client(&datacenters);
-    assert_eq!(client.put("/v1/kv/a?dc=dc2", "kept"), "true");
+    assert_eq!(client.put_with_retry("/v1/kv/a?dc=dc2", "kept"), "true");
     let leader = datacenters.clusters[1].leader();
     datacenters.clusters[1].servers[leader].kill();
     let read = |agent: &Agent| agent.request("GET", "/v1/kv/a?raw&dc=dc2", b"").expect("an answer");
@@ -195,6 +194,8 @@ fn answers(program: &Program) -> Vec<String> {
     let join = format!("-retry-join={}", server.address());
     let client = Agent::start(program, &["-datacenter=dc1", "-node=client", &join]);
     client.wait_for_leader();
+    // A new leader writes its first settings before it registers itself.
+    datacenters.server(2).wait_until_registered("n1");
     let mut all = Vec::new();
     for (name, agent) in [("server", server), ("client", &client)] {
         for (method, path, body) in QUESTIONS {

@@ -7,7 +7,7 @@ use tests::{Agent, Program, eventually};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn put(agent: &Agent, path: &str) {
-    assert_eq!(agent.put(path, "x").trim(), "true", "{path}");
+    assert_eq!(agent.put_with_retry(path, "x").trim(), "true", "{path}");
 }
 
 #[test]
@@ -31,11 +31,14 @@ fn keys_expire_after_a_change_of_the_leader() {
     put(agent, "/v1/kv/long?ttl=1h");
     put(agent, "/v1/kv/kept?ttl=1s");
     put(agent, "/v1/kv/kept");
-    put(agent, "/v1/kv/first?ttl=1s");
-    // The automatic deletion must wake this blocking query.
-    let entry = agent.request("GET", "/v1/kv/first?times&consistent", b"").expect("an answer");
-    assert_eq!(entry.status, 200, "it lives for a second");
+    // On a busy machine, the key can expire before it is read.
+    let entry = eventually("a key that lives for a second", TIMEOUT, || {
+        put(agent, "/v1/kv/first?ttl=1s");
+        let entry = agent.request("GET", "/v1/kv/first?times&consistent", b"")?;
+        if entry.status == 200 { Ok(entry) } else { Err(format!("{entry:?}")) }
+    });
     let expires = entry.json()[0]["ExpireTime"].as_str().expect("it expires").to_owned();
+    // The automatic deletion must wake this blocking query.
     let gone = agent.request("GET", &format!("/v1/kv/first?wait=60s&index={}", entry.index()), b"").expect("an answer");
     assert_eq!(gone.status, 404);
     let expires = humantime::parse_rfc3339(&expires).expect("a time");

@@ -9,12 +9,12 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const LIMITS: &str = "-hcl=limits { kv_history_versions = 3 }";
 
 fn put(agent: &Agent, key: &str, value: &str) -> u64 {
-    assert_eq!(agent.put(&format!("/v1/kv/{key}"), value).trim(), "true", "{key}");
+    assert_eq!(agent.put_with_retry(&format!("/v1/kv/{key}"), value).trim(), "true", "{key}");
     agent.get_json(&format!("/v1/kv/{key}"))[0]["ModifyIndex"].as_u64().expect("an index")
 }
 
 fn delete(agent: &Agent, path: &str) {
-    assert_eq!(agent.request("DELETE", path, b"").expect("an answer").text().trim(), "true", "{path}");
+    assert_eq!(agent.request_with_retry("DELETE", path, b"").text().trim(), "true", "{path}");
 }
 
 /// Waits until the leader has announced the retention settings.
@@ -113,14 +113,25 @@ fn all_servers_keep_the_same_and_a_restore_brings_it_back() {
     for agent in &servers {
         eventually("the same history", TIMEOUT, || {
             let rows = agent.request("GET", "/v1/kv/k?history&stale", b"")?;
-            if rows.json() == servers[0].get_json("/v1/kv/k?history") { Ok(()) } else { Err(rows.text()) }
+            if rows.status == 200 && rows.json() == servers[0].get_json("/v1/kv/k?history") {
+                Ok(())
+            } else {
+                Err(rows.text())
+            }
         });
     }
     let archive = servers[0].data_dir().join("archive.snap");
     let archive = archive.to_str().expect("a path");
-    drop(servers[0].output_of(&["snapshot", "save", archive]));
+    // An election can fail either command.
+    let snapshot = |verb: &str| {
+        eventually(verb, TIMEOUT, || {
+            let output = servers[0].command(&["snapshot", verb, archive]);
+            if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+        });
+    };
+    snapshot("save");
     delete(&servers[0], "/v1/kv/k");
-    drop(servers[0].output_of(&["snapshot", "restore", archive]));
+    snapshot("restore");
     assert_eq!(versions(&servers[0], "k"), before);
     put(&servers[0], "k", "4");
     assert_eq!(versions(&servers[0], "k").as_array().map(Vec::len), Some(4));

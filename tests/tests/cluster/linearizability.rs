@@ -174,7 +174,7 @@ impl Drop for StopAtTheEnd<'_> {
 
 fn wait_until_registered(agent: &Agent) {
     eventually("the registration of the servers", TIMEOUT, || {
-        let checks = agent.request("GET", "/v1/health/state/passing", b"")?;
+        let checks = agent.request_with_retry("GET", "/v1/health/state/passing", b"");
         let count = checks.json().as_array().map_or(0, Vec::len);
         if count >= 3 { Ok(()) } else { Err(checks.text()) }
     });
@@ -374,12 +374,15 @@ fn guarantees_hold_when_leaders_are_killed() {
         // The clients must always stop; otherwise, a failed test would hang.
         let _stop = StopAtTheEnd(&cluster.stop);
         cluster.kill_leaders(&held);
+        eventually("enough calls", TIMEOUT, || {
+            let calls: usize = history.lock().expect("no thread panicked").values().map(Vec::len).sum();
+            if calls > 50 { Ok(()) } else { Err(format!("hardly anything was done: {calls} calls")) }
+        });
     });
     let history = history.into_inner().expect("no thread panicked");
     let calls: usize = history.values().map(Vec::len).sum();
     let unknown = history.values().flatten().filter(|call| call.ended.is_none()).count();
     println!("{calls} calls on {} pairs of keys, {unknown} without a certain answer", history.len());
-    assert!(calls > 50, "hardly anything was done: {calls} calls");
     for (pair, calls) in &history {
         assert!(is_linearizable(calls, [None, None], step), "pair {pair} is not linearizable:\n{}", shortest(calls));
     }

@@ -28,7 +28,7 @@ fn text(command: &mut Command) -> (Option<i32>, String, String) {
 fn the_command_reports_its_steps_and_the_exit_status_of_its_child() {
     let program = Program::ours();
     let agent = Agent::server(&program, &["-node=n1"]);
-    wait_until_registered(&agent, "n1");
+    agent.wait_until_registered("n1");
     let run = |arguments: &[&str]| text(&mut lock(&program, &agent, arguments));
     let scenario = "Setting up lock at path: p/.lock\nAttempting lock acquisition\nStarting handler\ntrue\n\
                  Child terminated, releasing lock\nCleanup succeeded\n";
@@ -60,7 +60,7 @@ fn one_at_a_time_beside_the_real_consul() {
     let server = theirs.unwrap_or_else(|| ours.clone());
     for program in [&ours, &server] {
         let agent = Agent::server(program, &["-node=n1"]);
-        wait_until_registered(&agent, "n1");
+        agent.wait_until_registered("n1");
         let dir = tempfile::tempdir().expect("a folder");
         let file = dir.path().join("file");
         let step = format!("echo in >> {0}; sleep 0.2; echo out >> {0}", file.display());
@@ -79,7 +79,7 @@ fn one_at_a_time_beside_the_real_consul() {
 fn the_child_is_signaled_when_the_lock_is_lost_or_the_command_stops() {
     let program = Program::ours();
     let agent = Agent::server(&program, &["-node=n1"]);
-    wait_until_registered(&agent, "n1");
+    agent.wait_until_registered("n1");
     let dir = tempfile::tempdir().expect("a folder");
     for how in ["lost", "stopped"] {
         let file = dir.path().join(how);
@@ -112,7 +112,7 @@ fn the_child_is_signaled_when_the_lock_is_lost_or_the_command_stops() {
 #[test]
 fn the_fencing_token_of_a_lock_is_shown_and_only_rises() {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
-    wait_until_registered(&agent, "n1");
+    agent.wait_until_registered("n1");
     let session = || {
         let created = agent.put("/v1/session/create", "{\"LockDelay\":\"0s\"}");
         let created: serde_json::Value = serde_json::from_str(&created).expect("JSON");
@@ -146,7 +146,7 @@ fn the_fencing_token_of_a_lock_is_shown_and_only_rises() {
     assert_eq!(send_request("DELETE", "/v1/kv/k").text().trim(), "true");
     let third = token(&send_request("PUT", &format!("/v1/kv/k?acquire={one}"))).expect("a token with the lock");
     assert!(third > second, "{second} {third}: also when the key was deleted in between");
-    assert_eq!(agent.get_json("/v1/kv/k")[0]["LockIndex"], 1, "unlike the lock index, which began anew");
+    assert_eq!(agent.get_json("/v1/kv/k")[0]["LockIndex"], 1, "unlike the lock index, which started again");
 }
 
 #[test]
@@ -167,15 +167,17 @@ fn sessions_survive_a_new_leader_and_expire_after_their_ttl() {
     let leader = servers[0].wait_for_leader();
     let at = servers.iter().position(|agent| leader.starts_with(&format!("{}:", agent.address()))).expect("one leads");
     let survivor = (at + 1) % servers.len();
-    wait_until_registered(&servers[survivor], &format!("n{}", survivor + 1));
+    servers[survivor].wait_until_registered(&format!("n{}", survivor + 1));
     let create = |ttl: &str| {
-        let response = servers[survivor].put("/v1/session/create", &format!("{{\"TTL\":\"{ttl}\",\"NodeChecks\":[]}}"));
+        let response =
+            servers[survivor].put_with_retry("/v1/session/create", &format!("{{\"TTL\":\"{ttl}\",\"NodeChecks\":[]}}"));
         let response: serde_json::Value = serde_json::from_str(&response).expect("JSON");
         response["ID"].as_str().expect("an id").to_owned()
     };
-    let (renewed, forgotten) = (create("3s"), create("3s"));
-    assert_eq!(servers[survivor].put(&format!("/v1/kv/k?acquire={renewed}"), "x").trim(), "true");
-    let killed = Instant::now();
+    let renewed = create("60s");
+    assert_eq!(servers[survivor].put_with_retry(&format!("/v1/kv/k?acquire={renewed}"), "x").trim(), "true");
+    let started = Instant::now();
+    let forgotten = create("3s");
     servers[at].kill();
     let agent = &servers[survivor];
     let is_there = |id: &str| {
@@ -187,14 +189,21 @@ fn sessions_survive_a_new_leader_and_expire_after_their_ttl() {
         if response.status != 200 {
             return Err(response.text());
         }
-        if is_there(&forgotten)? { Err("it is there".to_owned()) } else { Ok(killed.elapsed()) }
+        if is_there(&forgotten)? { Err("it is there".to_owned()) } else { Ok(started.elapsed()) }
     });
     assert!(ended >= Duration::from_secs(3), "the new leader gives the whole TTL, not {ended:?}");
     assert!(is_there(&renewed).expect("an answer"));
     let entry = agent.get_json("/v1/kv/k?consistent");
     assert_eq!(entry[0]["Session"].as_str(), Some(&*renewed), "the lock is held on: {entry}");
-    let left = agent.request("GET", &format!("/v1/session/info/{renewed}"), b"").expect("an answer");
-    assert!(left.header("X-Concord-Session-TTL").is_some_and(|left| left.ends_with('s')), "{left:?}");
+    // Without a renewal, at least the 3 s of the other session are missing.
+    eventually("a renewal to give the whole TTL", TIMEOUT, || {
+        let asked = Instant::now();
+        agent.put_with_retry(&format!("/v1/session/renew/{renewed}"), "");
+        let info = agent.request("GET", &format!("/v1/session/info/{renewed}"), b"")?;
+        let left = info.header("X-Concord-Session-TTL").and_then(|left| left.strip_suffix('s')?.parse::<f64>().ok());
+        let is_whole = left.is_some_and(|left| left + asked.elapsed().as_secs_f64() > 59.0);
+        if is_whole { Ok(()) } else { Err(format!("{info:?}")) }
+    });
 }
 
 #[test]
@@ -204,7 +213,7 @@ fn a_node_that_fails_loses_its_locks() {
     let join = format!("-retry-join={}", server.address());
     let mut client = Agent::start(&program, &["-node=c1", &join]);
     client.wait_for_leader();
-    wait_until_registered(&server, "c1");
+    server.wait_until_registered("c1");
     let response = client.put("/v1/session/create", "{\"LockDelay\":\"0s\"}");
     let response: serde_json::Value = serde_json::from_str(&response).expect("JSON");
     let id = response["ID"].as_str().expect("an id");
@@ -216,12 +225,4 @@ fn a_node_that_fails_loses_its_locks() {
         if entry[0]["Session"].is_null() { Ok(()) } else { Err(entry.to_string()) }
     });
     assert_eq!(server.get_json("/v1/session/list"), serde_json::json!([]));
-}
-
-/// Waits until the node and its `serfHealth` check are registered, which sessions require.
-fn wait_until_registered(agent: &Agent, node: &str) {
-    eventually("the registration of the node", TIMEOUT, || {
-        let checks = agent.request("GET", &format!("/v1/health/node/{node}"), b"")?;
-        if checks.text().contains("serfHealth") { Ok(()) } else { Err(checks.text()) }
-    });
 }

@@ -33,7 +33,7 @@ fn text<'v>(value: &'v Value, name: &str) -> &'v str {
 fn root(agent: &Agent) -> Value {
     let mut found = Value::Null;
     eventually("a root", TIMEOUT, || {
-        let roots = agent.request("GET", "/v1/connect/ca/roots", b"")?.json();
+        let roots = get_when_ready(agent, "/v1/connect/ca/roots");
         let all = roots["Roots"].as_array().cloned().unwrap_or_default();
         found = all.into_iter().find(|root| root["Active"] == true).ok_or_else(|| roots.to_string())?;
         Ok(())
@@ -43,13 +43,15 @@ fn root(agent: &Agent) -> Value {
 
 /// Waits for the certificate of a service.
 fn leaf(agent: &Agent, service: &str) -> Value {
-    let mut found = Value::Null;
-    eventually("a certificate", TIMEOUT, || {
-        let response = agent.request("GET", &format!("/v1/agent/connect/ca/leaf/{service}"), b"")?;
-        found = response.json();
-        if response.status == 200 { Ok(()) } else { Err(response.text()) }
-    });
-    found
+    get_when_ready(agent, &format!("/v1/agent/connect/ca/leaf/{service}"))
+}
+
+/// Waits until a `GET` request succeeds, which requires an initialized certificate authority.
+fn get_when_ready(agent: &Agent, path: &str) -> Value {
+    eventually(path, TIMEOUT, || match agent.request("GET", path, b"")? {
+        response if response.status == 200 => Ok(response.json()),
+        response => Err(response.text()),
+    })
 }
 
 /// Verifies a certificate and its chain with OpenSSL, which trusts only this root.

@@ -37,13 +37,16 @@ fn register(agent: &Agent, service: &str, status: &str) {
         "Node": "outside", "Address": "10.1.2.3", "SkipNodeUpdate": false,
         "Service": {"ID": service, "Service": service, "Port": 8080, "Tags": ["v1"]}, "Check": check,
     });
-    agent.put("/v1/catalog/register", &body.to_string());
+    agent.put_with_retry("/v1/catalog/register", &body.to_string());
 }
 
 fn export(agent: &Agent, services: &[&str], peer: &str) {
     let services: Vec<Value> =
         services.iter().map(|name| json!({"Name": name, "Consumers": [{"Peer": peer}]})).collect();
-    agent.put("/v1/config", &json!({"Kind": "exported-services", "Name": "default", "Services": services}).to_string());
+    agent.put_with_retry(
+        "/v1/config",
+        &json!({"Kind": "exported-services", "Name": "default", "Services": services}).to_string(),
+    );
 }
 
 fn wait_for_state(agent: &Agent, name: &str, state: &str) -> Value {
@@ -103,6 +106,7 @@ fn exported_services_are_found_in_the_other_cluster_until_the_peering_is_deleted
     let own = send(&other, "GET", "/v1/health/service/web", &Value::Null);
     assert_eq!((own.as_array().map(Vec::len), &own[0]["Node"]["Datacenter"]), (Some(1), &json!("dc2")));
     wait_for_rows(&one, "/v1/health/service/db?peer=east", 1);
+    wait_for_rows(&one, "/v1/health/service/web?peer=east", 1);
     assert_eq!(send(&one, "GET", "/v1/catalog/services?peer=east", &Value::Null), json!({"db": ["v1"], "web": ["v1"]}));
 
     // A health change must wake a blocking query.
@@ -137,7 +141,7 @@ fn exported_services_are_found_in_the_other_cluster_until_the_peering_is_deleted
     assert_eq!(send(&one, "GET", "/v1/catalog/services?peer=east", &Value::Null), json!({}));
     let deleted = other.output_of(&["peering", "delete", "-name=west"]);
     assert!(deleted.contains("for deletion"), "{deleted}");
-    assert_eq!(send(&other, "GET", "/v1/peerings", &Value::Null), json!([]));
+    wait_for_rows(&other, "/v1/peerings", 0);
 }
 
 #[test]

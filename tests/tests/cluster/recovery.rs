@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 fn lost() -> Cluster {
     let mut cluster = Cluster::start(&Program::ours(), 3, &[]);
     let leader = cluster.leader();
-    assert_eq!(cluster.servers[leader].put("/v1/kv/kept", "acknowledged").trim(), "true");
+    assert_eq!(cluster.servers[leader].put_with_retry("/v1/kv/kept", "acknowledged").trim(), "true");
     for server in &cluster.servers {
         eventually("the write on everyone's disk", TIMEOUT, || {
             match server.request("GET", "/v1/kv/kept?stale&raw", b"")? {
@@ -136,5 +136,5 @@ fn the_command_shows_first_and_then_recovers_every_server_that_remains() {
         let configuration = agent.get_json("/v1/operator/raft/configuration");
         assert_eq!(configuration["Servers"].as_array().map(Vec::len), Some(2), "{configuration}");
     }
-    assert_eq!(one.put("/v1/kv/after", "1").trim(), "true");
+    assert_eq!(one.put_with_retry("/v1/kv/after", "1").trim(), "true");
 }

@@ -23,8 +23,7 @@ const BIG: usize = 400_000;
 const ROOT: &str = "11111111-2222-4333-8444-555555555555";
 
 fn put(agent: &Agent, key: &str, value: &[u8]) {
-    let response = agent.request("PUT", &format!("/v1/kv/{key}"), value).expect("an answer");
-    assert_eq!(response.status, 200, "{}", response.text());
+    agent.request_with_retry("PUT", &format!("/v1/kv/{key}"), value);
 }
 
 fn keys(agent: &Agent, options: &str) -> Value {
@@ -42,9 +41,8 @@ fn large_archive(agent: &Agent, count: usize) -> Vec<u8> {
         rand::rng().fill(&mut value[..]);
         put(agent, &format!("old/{number:02}"), &value);
     }
-    let archive = agent.request("GET", "/v1/snapshot", b"").expect("an answer");
-    assert_eq!(archive.status, 200);
-    assert_eq!(agent.request("DELETE", "/v1/kv/?recurse", b"").expect("an answer").status, 200);
+    let archive = agent.request_with_retry("GET", "/v1/snapshot", b"");
+    agent.request_with_retry("DELETE", "/v1/kv/?recurse", b"");
     archive.body
 }
 
@@ -89,7 +87,13 @@ fn write_until(stop: &AtomicBool, agent: &Agent, done: &AtomicU64) -> usize {
             }
             Err(error) => panic!("no answer to a write: {error}"),
         }
-        let now = agent.request("GET", "/v1/kv/load", b"").expect("an answer").index();
+        let read = agent.request("GET", "/v1/kv/load", b"").expect("an answer");
+        // A read that fails during an election has no index.
+        if read.status == 500 {
+            assert!(!read.text().trim().is_empty(), "{read:?}");
+            continue;
+        }
+        let now = read.index();
         assert!(now >= index, "the index went from {index} back to {now}");
         index = now;
     }
@@ -102,7 +106,7 @@ fn writers_and_watchers_continue_during_a_restore() {
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let archive = large_archive(&cluster.servers[leader], 8);
     put(&cluster.servers[leader], "watched", b"1");
-    let before = cluster.servers[follower].request("GET", "/v1/kv/watched", b"").expect("an answer").index();
+    let before = cluster.servers[follower].request_with_retry("GET", "/v1/kv/watched", b"").index();
     let (stop, done) = (AtomicBool::new(false), AtomicU64::new(0));
     std::thread::scope(|scope| {
         let waiting: Vec<_> = ["watched", "none", "old/00", "?recurse"]
@@ -119,8 +123,7 @@ fn writers_and_watchers_continue_during_a_restore() {
         eventually("some writes", TIMEOUT, || {
             if done.load(Ordering::Relaxed) > 10 { Ok(()) } else { Err("not yet".to_owned()) }
         });
-        let restored = cluster.servers[follower].request("PUT", "/v1/snapshot", &archive).expect("an answer");
-        assert_eq!(restored.status, 200, "{}", restored.text());
+        cluster.servers[follower].request_with_retry("PUT", "/v1/snapshot", &archive);
         let at = done.load(Ordering::Relaxed);
         eventually("writes after the restore", TIMEOUT, || {
             if done.load(Ordering::Relaxed) > at + 10 { Ok(()) } else { Err("not yet".to_owned()) }
@@ -152,19 +155,22 @@ fn a_leader_that_is_killed_in_the_middle_leaves_the_state_whole() {
     cut.shutdown(Shutdown::Both).expect("it is open");
     assert_eq!(same_everywhere(&cluster), serde_json::json!(["new"]));
 
+    let follower = cluster.follower();
     let address = cluster.servers[follower].address();
     let uploading = std::thread::spawn({
         let archive = archive.clone();
         move || http::request(address.port(8500), "PUT", "/v1/snapshot", &[], &archive)
     });
-    eventually("the restore to begin", TIMEOUT, || {
-        let log = cluster.servers[leader].log();
-        if log.contains("restoring a snapshot") { Ok(()) } else { Err("not yet".to_owned()) }
+    // The leader may have changed since the start of the test.
+    let leader = eventually("the restore to begin", TIMEOUT, || {
+        let restores = |server: &Agent| server.log().contains("restoring a snapshot");
+        cluster.servers.iter().position(restores).ok_or_else(|| "not yet".to_owned())
     });
     cluster.servers[leader].kill();
-    let response = uploading.join().expect("it ends").expect("an answer");
-    if response.status != 200 {
-        assert!(response.status == 500 && !response.text().trim().is_empty(), "{response:?}");
+    match uploading.join().expect("it ends") {
+        Ok(response) if response.status == 200 => {}
+        Ok(response) => assert!(response.status == 500 && !response.text().trim().is_empty(), "{response:?}"),
+        Err(error) => assert_eq!(leader, follower, "no answer from a server that runs: {error}"),
     }
     cluster.servers[leader].restart();
     let _ = cluster.leader();

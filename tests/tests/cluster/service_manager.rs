@@ -99,34 +99,39 @@ fn an_agent_is_ready_after_the_join() {
     assert_eq!(manager.next(), "STOPPING=1");
 }
 
-/// Returns the exit status after each signal, and after `consul leave` without a signal.
-fn exit_codes(program: &Program) -> Vec<(bool, Option<Signal>, Option<i32>)> {
-    let mut codes = Vec::new();
-    for is_server in [true, false] {
-        for signal in [Some(Signal::SIGTERM), Some(Signal::SIGINT), None] {
-            let flags: &[&str] = if is_server { &["-server", "-bootstrap-expect=1"] } else { &[] };
-            let mut agent = Agent::start(program, flags);
-            eventually("the agent to run", TIMEOUT, || match agent.log() {
-                log if log.contains("Consul agent running!") => Ok(()),
-                log => Err(log),
-            });
-            match signal {
-                Some(signal) => agent.signal(signal),
-                None => drop(agent.output_of(&["leave"])),
-            }
-            codes.push((is_server, signal, agent.wait_until_ended().status.code()));
-        }
+/// Starts an agent and stops it with a signal, or with `consul leave`. Returns `None` if the signal killed it.
+fn exit_code(program: &Program, flags: &[&str], signal: Option<Signal>) -> Option<i32> {
+    let mut agent = Agent::start(program, flags);
+    eventually("the agent to run", TIMEOUT, || match agent.log() {
+        log if log.contains("Consul agent running!") => Ok(()),
+        log => Err(log),
+    });
+    match signal {
+        Some(signal) => agent.signal(signal),
+        None => drop(agent.output_of(&["leave"])),
     }
-    codes
+    agent.wait_until_ended().status.code()
 }
 
 #[test]
 fn exit_codes_are_as_consuls() {
-    let ours = exit_codes(&Program::ours());
-    let codes: Vec<_> = ours.iter().map(|(_, _, code)| code.expect("it ends by itself")).collect();
-    assert_eq!(codes, [1, 1, 0, 0, 0, 0], "{ours:?}");
-    if let Some(oracle) = Program::oracle() {
-        assert_eq!(ours, exit_codes(&oracle));
+    let (server, client): (&[&str], &[&str]) = (&["-server", "-bootstrap-expect=1"], &[]);
+    for (flags, signal, expected) in [
+        (server, Some(Signal::SIGTERM), 1),
+        (server, Some(Signal::SIGINT), 1),
+        (server, None, 0),
+        (client, Some(Signal::SIGTERM), 0),
+        (client, Some(Signal::SIGINT), 0),
+        (client, None, 0),
+    ] {
+        assert_eq!(exit_code(&Program::ours(), flags, signal), Some(expected), "{flags:?}, {signal:?}");
+        if let Some(oracle) = Program::oracle() {
+            // Consul installs its signal handlers after its start message, and does not report when it has done so.
+            let code = eventually("Consul to handle the signal", TIMEOUT, || {
+                exit_code(&oracle, flags, signal).ok_or_else(|| "the signal killed it".to_owned())
+            });
+            assert_eq!(code, expected, "Consul: {flags:?}, {signal:?}");
+        }
     }
 }
 

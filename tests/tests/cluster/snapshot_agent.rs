@@ -29,10 +29,7 @@ fn snapshots(dir: &Path) -> Vec<String> {
 fn it_keeps_the_newest_and_one_works_at_a_time() {
     let program = Program::ours();
     let server = Agent::server(&program, &["-node=n1"]);
-    eventually("the server to be in its catalog", TIMEOUT, || {
-        let node = server.get_json("/v1/catalog/node/n1");
-        if node.is_null() { Err("not yet".to_owned()) } else { Ok(()) }
-    });
+    server.wait_until_registered("n1");
     let (one, other) = (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
     std::fs::write(one.path().join("mine.snap"), "not theirs").expect("it is written");
     let _working = start(&program, &server, one.path());

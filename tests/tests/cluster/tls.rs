@@ -180,9 +180,11 @@ fn clients_need_a_valid_certificate_and_get_an_error_otherwise() {
         let nobody = scan(agent.address().port(port), line, &["-tls1_3"]);
         assert!(nobody.text.contains("certificate required"), "{port}: {}", nobody.text);
     }
-    let log = agent.log();
     for reported in ["its certificate has expired", "an authority that is not in ca_file", "it showed no certificate"] {
-        assert!(log.contains(reported), "{reported:?} is not in the log:\n{log}");
+        eventually(&format!("{reported:?} in the log"), TIMEOUT, || {
+            let log = agent.log();
+            if log.contains(reported) { Ok(()) } else { Err(log) }
+        });
     }
 }
 

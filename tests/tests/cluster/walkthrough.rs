@@ -1,8 +1,8 @@
 //! Tests of the usual introduction to Consul with real processes: two servers and a client, join, members, info,
 //! list-peers and leave. Also tests servers that are killed, restarted and moved.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
@@ -130,14 +130,9 @@ fn a_dev_agent_serves_at_once() {
 #[test]
 fn killing_the_leader_loses_no_acknowledged_write() {
     let mut servers = three_servers(&Program::ours());
-    let stop = Arc::new(AtomicBool::new(false));
-    let targets: Vec<_> = servers.iter().map(|agent| agent.address().port(8500)).collect();
-    let writer = std::thread::spawn({
-        let stop = stop.clone();
-        move || write_until(&stop, &targets)
-    });
+    let writer = Writer::start(servers.iter().map(|agent| agent.address().port(8500)).collect());
     for _ in 0..2 {
-        std::thread::sleep(Duration::from_millis(700));
+        writer.wait_for_writes(10);
         let asked = servers.iter().position(|agent| agent.request("GET", "/v1/status/leader", b"").is_ok());
         let leader = leader_of(&servers, &servers[asked.expect("a server answers")]).address();
         let at = servers.iter().position(|agent| agent.address() == leader).expect("the leader is ours");
@@ -151,13 +146,12 @@ fn killing_the_leader_loses_no_acknowledged_write() {
         servers[at].restart();
         servers[at].wait_for_leader();
     }
-    stop.store(true, Ordering::SeqCst);
-    let (acknowledged, longest_gap) = writer.join().expect("the writer");
+    writer.wait_for_writes(10);
+    let (acknowledged, longest_gap) = writer.stop();
     println!(
         "measured: {} writes acknowledged over two kills of the leader, longest gap {longest_gap:.2?}",
         acknowledged.len()
     );
-    assert!(acknowledged.len() > 20, "only {} writes went through", acknowledged.len());
     let retained = servers[0].get_json("/v1/kv/w/?keys&consistent");
     let retained: std::collections::HashSet<&str> =
         retained.as_array().into_iter().flatten().filter_map(|key| key.as_str()).collect();
@@ -166,23 +160,44 @@ fn killing_the_leader_loses_no_acknowledged_write() {
     }
 }
 
-/// Writes keys to any server that accepts them. Returns the acknowledged keys and the longest time between two of them.
-fn write_until(stop: &AtomicBool, targets: &[std::net::SocketAddr]) -> (Vec<String>, Duration) {
-    let (mut acknowledged, mut gap, mut last) = (Vec::new(), Duration::ZERO, Instant::now());
-    for serial in 0.. {
-        if stop.load(Ordering::SeqCst) {
-            break;
-        }
-        let key = format!("w/{serial:06}");
-        let target = targets[serial % targets.len()];
-        let response = tests::http::request(target, "PUT", &format!("/v1/kv/{key}"), &[], b"v");
-        if response.is_ok_and(|response| response.status == 200 && response.text().trim() == "true") {
-            gap = gap.max(last.elapsed());
-            last = Instant::now();
-            acknowledged.push(key);
-        }
+/// Thread that writes keys to any server that accepts them, until the value is dropped.
+struct Writer {
+    /// Acknowledged keys, with the time of the response.
+    acknowledged: Arc<Mutex<Vec<(String, Instant)>>>,
+}
+
+impl Writer {
+    fn start(targets: Vec<SocketAddr>) -> Self {
+        let writer = Self { acknowledged: Arc::default() };
+        let shared = Arc::downgrade(&writer.acknowledged);
+        std::thread::spawn(move || {
+            for (serial, target) in targets.into_iter().cycle().enumerate() {
+                let key = format!("w/{serial:06}");
+                let response = tests::http::request(target, "PUT", &format!("/v1/kv/{key}"), &[], b"v");
+                let Some(acknowledged) = shared.upgrade() else { break };
+                if response.is_ok_and(|response| response.status == 200 && response.text().trim() == "true") {
+                    acknowledged.lock().expect("the lock").push((key, Instant::now()));
+                }
+            }
+        });
+        writer
     }
-    (acknowledged, gap)
+
+    /// Waits until `count` more writes are acknowledged.
+    fn wait_for_writes(&self, count: usize) {
+        let total = || self.acknowledged.lock().expect("the lock").len();
+        let wanted = total() + count;
+        eventually("acknowledged writes", TIMEOUT, || match total() {
+            total if total >= wanted => Ok(()),
+            total => Err(format!("{total} of {wanted}")),
+        });
+    }
+
+    /// Returns the acknowledged keys and the longest time between two of them.
+    fn stop(self) -> (Vec<String>, Duration) {
+        let (keys, times): (_, Vec<Instant>) = self.acknowledged.lock().expect("the lock").drain(..).unzip();
+        (keys, times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default())
+    }
 }
 
 #[test]
@@ -217,16 +232,11 @@ fn a_terminated_leader_transfers_leadership_first() {
     let at = servers.iter().position(|agent| agent.address() == leader).expect("the leader is ours");
     let rest: Vec<_> =
         servers.iter().filter(|agent| agent.address() != leader).map(|agent| agent.address().port(8500)).collect();
-    let stop = Arc::new(AtomicBool::new(false));
-    let writer = std::thread::spawn({
-        let stop = stop.clone();
-        move || write_until(&stop, &rest)
-    });
-    std::thread::sleep(Duration::from_millis(300));
+    let writer = Writer::start(rest);
+    writer.wait_for_writes(10);
     let ended = servers[at].terminate();
-    std::thread::sleep(Duration::from_millis(700));
-    stop.store(true, Ordering::SeqCst);
-    let (acknowledged, gap) = writer.join().expect("the writer");
+    writer.wait_for_writes(10);
+    let (acknowledged, gap) = writer.stop();
     println!(
         "measured: longest time without a write while the leader was terminated: {gap:.2?} ({} writes)",
         acknowledged.len()
