@@ -164,7 +164,7 @@ fn check_results(
             Some(reason) => writeln!(text, "not asked: {name}: {reason}")?,
             None => {
                 failed += 1;
-                writeln!(text, "FAILED: {name}")?;
+                writeln!(text, "test {name} ... FAILED")?;
             }
         }
     }
@@ -194,7 +194,7 @@ mod tests {
         let verdict = check_results(&names(&["TestA", "TestB", "TestC"]), &names(&["TestA"]), &exceptions).unwrap();
         assert_eq!(verdict.failed, 1);
         assert!(
-            verdict.text.contains("FAILED: TestB") && verdict.text.contains("not asked: TestC"),
+            verdict.text.contains("test TestB ... FAILED") && verdict.text.contains("not asked: TestC"),
             "{}",
             verdict.text
         );

@@ -111,7 +111,7 @@ pub fn run(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<
 fn failed_tests(log: &str) -> Vec<String> {
     let names = log.lines().filter_map(|line| match line.trim_start().strip_prefix("not ok ") {
         Some(result) => Some(result.split_once(" - ")?.1),
-        None => line.strip_prefix("test ")?.strip_suffix(" ... FAILED"),
+        None => Some(line.strip_prefix("test ")?.split_once(" ... FAILED")?.0),
     });
     names.map(str::to_owned).collect()
 }
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn names_the_failed_tests() {
         let log = "test kv::put ... ok\ntest kv::get ... FAILED\ntest result: FAILED. 1 passed; 1 failed\n\
-                   ok 1 - lists keys\n    not ok 2 - edits a key - twice\n";
-        assert_eq!(failed_tests(log), ["kv::get", "edits a key - twice"]);
+                   ok 1 - lists keys\n    not ok 2 - edits a key - twice\ntest drain ... FAILED (1.0 s)\n";
+        assert_eq!(failed_tests(log), ["kv::get", "edits a key - twice", "drain"]);
     }
 }
