@@ -111,7 +111,7 @@ fn more_stats(raft: Option<&RaftNode>, lan: &Pool) -> StatGroups {
     set("server", raft.is_some().to_string());
     match raft {
         Some(raft) => {
-            let state = raft.leadership().borrow().clone();
+            let state = raft.leadership().current();
             set("bootstrap", "false".to_owned());
             set("known_datacenters", "1".to_owned());
             set("leader", state.is_local.to_string());

@@ -130,7 +130,7 @@ pub(crate) fn collect(lan: &Pool, raft: Option<&RaftNode>) {
         gauges.push(Gauge::new("raft.commitNumLogs", LAST_BATCH.load(Ordering::Relaxed) as f64));
         gauges.push(Gauge::new("raft.leader.dispatchNumLogs", raft_metrics::last_dispatch() as f64));
         gauges.push(Gauge::new("rpc.queries_blocking", server_runtime::queries_blocking() as f64));
-        let is_leader = raft.leadership().borrow().is_local;
+        let is_leader = raft.leadership().is_local();
         if is_leader {
             let health = raft.autopilot_health(&server::endpoint::autopilot::config(&raft.reader().load()));
             gauges.push(Gauge::new("autopilot.healthy", f64::from(u8::from(health.healthy))));
@@ -183,7 +183,7 @@ pub(crate) async fn follow_raft(raft: RaftNode) {
     let mut leadership = raft.leadership();
     let (mut was_leader, mut candidacy) = (None, None);
     loop {
-        let is_leader = leadership.borrow_and_update().is_local;
+        let is_leader = leadership.current().is_local;
         raft_metrics::lead(is_leader);
         let wanted = raft.candidacy();
         if wanted.is_some() && wanted != candidacy {

@@ -173,7 +173,7 @@ impl RunningServer {
 
     /// Transfers leadership if this server is the leader.
     pub(crate) async fn hand_over(&self) {
-        if self.raft.leadership().borrow().is_local {
+        if self.raft.leadership().is_local() {
             self.raft.handover().await;
         }
     }

@@ -12,6 +12,7 @@ pub mod codec;
 mod group_commit;
 mod health;
 pub mod inbound;
+pub mod leadership;
 mod lease;
 pub mod lock;
 pub mod log_store;

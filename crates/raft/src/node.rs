@@ -23,6 +23,7 @@ use uuid::Uuid;
 
 use super::health::HealthHistory;
 use super::inbound::{Inbound, LastContact};
+use super::leadership::{LeaderState, Leadership};
 use super::lease::Lease;
 use super::lock::DataDirLock;
 use super::log_store::LogStore;
@@ -66,17 +67,6 @@ pub enum ProposeError {
     Failed(RequestError),
 }
 
-/// Current leader.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LeaderState {
-    /// ID and RPC address of the leader, if known.
-    pub leader: Option<(ServerId, SocketAddr)>,
-    /// True if this server considers itself the leader. Reads and writes verify this.
-    pub is_local: bool,
-    /// Term of the last vote.
-    pub term: u64,
-}
-
 /// Server to bootstrap a cluster with, or to add to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewServer {
@@ -107,7 +97,7 @@ pub struct RaftNode {
     log: LogStore,
     inbound: Inbound,
     reader: Reader,
-    leadership: watch::Receiver<LeaderState>,
+    leadership: Leadership,
     removals: Removals,
     lease: Arc<Lease>,
     pub(super) memory: HealthHistory,
@@ -153,7 +143,7 @@ impl RaftNode {
                 .map_err(|error| StartError::Raft(error.to_string()))?;
             let last_contact = Arc::new(LastContact::default());
             let inbound = Inbound::new(raft.clone(), snapshots, last_contact.clone());
-            let (sender, leadership) = watch::channel(LeaderState::default());
+            let (sender, leadership) = Leadership::channel();
             let removals = Removals::default();
             tokio::spawn(follow_leadership(raft.clone(), directory.clone(), sender, removals.clone()));
             tokio::spawn(take_snapshots(raft.clone(), settings.snapshot_threshold, settings.snapshot_interval));
@@ -202,7 +192,7 @@ impl RaftNode {
 
     /// Returns a receiver for the current leader and its changes.
     #[must_use]
-    pub fn leadership(&self) -> watch::Receiver<LeaderState> {
+    pub fn leadership(&self) -> Leadership {
         self.leadership.clone()
     }
 
@@ -318,7 +308,7 @@ impl RaftNode {
     /// was no contact.
     #[must_use]
     pub fn last_contact_ms(&self) -> Option<u64> {
-        if self.leadership.borrow().is_local { Some(0) } else { self.last_contact.millis() }
+        if self.leadership.is_local() { Some(0) } else { self.last_contact.millis() }
     }
 
     /// Executes a membership change after the current one, if any. A new leader often has to complete a change of its
@@ -471,7 +461,7 @@ impl RaftNode {
         self.raft.trigger().transfer_leader(target).await.map_err(|error| ProposeError::Failed(failed(&error)))?;
         let taken = leadership.wait_for(|state| !state.is_local && state.leader.is_some());
         match timeout(self.settings.election_time(), taken).await {
-            Ok(Ok(_)) => Ok(()),
+            Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(ProposeError::Failed(RequestError::new(
                 ErrorKind::Failed,
                 format!("timed out waiting for server {target} to take over leadership"),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::{AutopilotConfig, ServerId};
 use server::endpoint::autopilot;
-use server::request::{Cluster, Consistency, ReadMeta, Response};
+use server::request::{Cluster, Consistency, Response};
 
 use crate::server::Server;
 
@@ -17,13 +17,7 @@ impl Server {
     /// Returns the number of registered objects.
     pub(super) fn usage(&self, consistency: Consistency) -> Response {
         let view = self.raft().reader().view();
-        let meta = ReadMeta {
-            index: view.index(),
-            known_leader: self.raft().leadership().borrow().leader.is_some(),
-            last_contact_ms: self.raft().last_contact_ms().unwrap_or(0),
-            consistency,
-            ..ReadMeta::default()
-        };
+        let meta = self.read_meta(view.index(), consistency);
         Response::Usage(meta, autopilot::usage(&view))
     }
 

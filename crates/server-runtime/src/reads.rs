@@ -25,7 +25,7 @@ impl Server {
         if is_elsewhere || options.min_index > 0 || matches!(query, Query::ExecuteQuery(_)) {
             return None;
         }
-        let is_leader = self.raft.leadership().borrow().is_local;
+        let is_leader = self.raft.leadership().is_local();
         let is_fresh = match options.consistency {
             // The token may be newer than the state of this server, but the leader knows it.
             Consistency::Stale if self.guard.settings().enabled && !is_leader => false,
@@ -133,15 +133,23 @@ impl Server {
     fn response(&self, asked: ReadContext, reading: Reading, done: Consistency) -> Response {
         asked.kind.answered(&reading.body, asked.started);
         let meta = ReadMeta {
-            index: reading.index,
-            known_leader: self.raft.leadership().borrow().leader.is_some(),
-            last_contact_ms: self.raft.last_contact_ms().unwrap_or(0),
-            consistency: done,
             fencing_token: reading.fencing_token,
             is_filtered: reading.is_filtered,
             session_ttl_ms: asked.session.and_then(|id| self.sessions.remaining_ms(self.leading_term()?, &id)),
+            ..self.read_meta(reading.index, done)
         };
         Response::Read(meta, reading.body)
+    }
+
+    /// Returns the metadata of a read at an index, with this server's knowledge of the leader.
+    pub(super) fn read_meta(&self, index: u64, consistency: Consistency) -> ReadMeta {
+        ReadMeta {
+            index,
+            known_leader: self.raft.leadership().has_leader(),
+            last_contact_ms: self.raft.last_contact_ms().unwrap_or(0),
+            consistency,
+            ..ReadMeta::default()
+        }
     }
 }
 

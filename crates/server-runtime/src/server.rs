@@ -11,7 +11,8 @@ use backend::transfer::{Piece, Pull, Push, Transfers};
 use backend::{Pending, RequestHandler};
 use bytes::Bytes;
 use model::{ServerId, SessionId, Token, TxnResponse};
-use raft::node::{LeaderState, ProposeError, RaftNode, pause};
+use raft::leadership::Leadership;
+use raft::node::{ProposeError, RaftNode, pause};
 use rpc::connection::CallError;
 use rpc::directory::Directory;
 use rpc::frame::ConnectionKind;
@@ -29,7 +30,6 @@ use server::leader::coordinates::CoordinateBatch;
 use server::request::{Action, Cluster, Consistency, ErrorKind, Request, RequestError, Response, Write};
 use state::View;
 use telemetry::traces::{Kind, Span};
-use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -360,7 +360,7 @@ impl Server {
         let mut leadership = self.raft.leadership();
         let mut tries = 0;
         loop {
-            let leader = leadership.borrow_and_update().clone();
+            let leader = leadership.current();
             let tried = match &leader.leader {
                 _ if leader.is_local => self.try_as_leader(&request).await,
                 Some((id, _)) => self.try_at_leader(id, &request, encoded).await,
@@ -386,7 +386,7 @@ impl Server {
         metrics::received(&request);
         self.check_datacenter(&request)?;
         acl::check_enabled(self.guard.settings(), &request.action)?;
-        if !self.raft.leadership().borrow().is_local {
+        if !self.raft.leadership().is_local() {
             return Err(RequestError::no_leader());
         }
         if self.replicator.primary.is_some() {
@@ -434,14 +434,14 @@ impl Server {
                 }
                 match self.read(&request.token, options, query.clone(), Consistency::Stale).await {
                     // The token may be newer than the state of this server, but the leader knows it.
-                    Err(error) if error == acl::not_found() && !self.raft.leadership().borrow().is_local => None,
+                    Err(error) if error == acl::not_found() && !self.raft.leadership().is_local() => None,
                     response => Some(response),
                 }
             }
             Action::Read(..) | Action::Write(_) => None,
             Action::Cluster(cluster) => match cluster {
                 Cluster::Leader => {
-                    let leader = self.raft.leadership().borrow().leader.clone();
+                    let leader = self.raft.leadership().current().leader;
                     Some(Ok(Response::Leader(leader.map(|(_, address)| address.to_string()).unwrap_or_default())))
                 }
                 Cluster::Peers => {
@@ -570,8 +570,7 @@ impl Server {
 
     /// Returns the current term if this server is the leader.
     pub(super) fn leading_term(&self) -> Option<u64> {
-        let leadership = self.raft.leadership();
-        let state = leadership.borrow();
+        let state = self.raft.leadership().current();
         state.is_local.then_some(state.term)
     }
 
@@ -674,12 +673,7 @@ impl Server {
 }
 
 /// Waits for a new leader. If there is one, it may not be ready yet, so the wait is short.
-async fn wait_for_change(
-    leadership: &mut watch::Receiver<LeaderState>,
-    has_leader: bool,
-    tries: u32,
-    give_up: Instant,
-) {
+async fn wait_for_change(leadership: &mut Leadership, has_leader: bool, tries: u32, give_up: Instant) {
     let pause = async { if has_leader { pause(tries).await } else { tokio::time::sleep_until(give_up).await } };
     tokio::select! {
         () = pause => {}

@@ -105,7 +105,7 @@ impl SessionClocks {
         let mut next_comparison = Instant::now() + COMPARE_INTERVAL;
         loop {
             // A server can lose its leadership and regain it before this task runs. Only the term shows this.
-            let term = leadership.borrow_and_update().term;
+            let term = leadership.current().term;
             // Wait for the writes of earlier leaders, so that no session is missed.
             while raft.ready_to_read(Consistency::Consistent).await.is_err() {
                 sleep(RETRY_INTERVAL).await;
@@ -142,7 +142,7 @@ impl SessionClocks {
     /// Destroys expired sessions. Returns whether all of them were destroyed.
     async fn destroy_expired(&self, term: u64, server: &Server) -> bool {
         let raft = server.raft();
-        if raft.leadership().borrow().term != term {
+        if raft.leadership().current().term != term {
             return true;
         }
         let expired = self.timers.expired(term, self.now(), &raft.reader().load());

@@ -16,13 +16,7 @@ impl Server {
     pub(super) fn begin_save(&self, consistency: Consistency) -> Result<Response, RequestError> {
         let state = self.raft().reader().view().snapshot();
         let info = self.raft().archive_facts();
-        let meta = ReadMeta {
-            index: state.index(),
-            known_leader: self.raft().leadership().borrow().leader.is_some(),
-            last_contact_ms: self.raft().last_contact_ms().unwrap_or(0),
-            consistency,
-            ..ReadMeta::default()
-        };
+        let meta = self.read_meta(state.index(), consistency);
         let transfer = self.transfers().send(move |mut out| {
             let written = archive::write(&mut out, &info, &state).and_then(|_| out.flush());
             written.inspect_err(|error| tracing::debug!(%error, "failed to save a snapshot completely"))

@@ -57,7 +57,7 @@ impl TestCluster {
     }
 
     fn position(&self, is_leader: bool) -> Option<usize> {
-        self.servers.iter().position(|server| server.raft.leadership().borrow().is_local == is_leader)
+        self.servers.iter().position(|server| server.raft.leadership().is_local() == is_leader)
     }
 
     async fn leader(&self) -> usize {
@@ -82,7 +82,7 @@ impl TestCluster {
 async fn leader_of(servers: &[TestServer]) -> usize {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        if let Some(at) = servers.iter().position(|server| server.raft.leadership().borrow().is_local) {
+        if let Some(at) = servers.iter().position(|server| server.raft.leadership().is_local()) {
             return at;
         }
         assert!(Instant::now() < deadline, "no leader in time");
