@@ -103,7 +103,8 @@ fn clippy(log: &Log) -> Result<()> {
 
 /// Builds everything once, so that the times of the other stages are those of their tests.
 fn build(log: &Log) -> Result<()> {
-    log.run(tools::build_agent().args([tools::TEST_FEATURES, "--bin=consul-operator", "--bin=paths", "--tests"]))?;
+    log.run(tools::build_agent().args([tools::TEST_FEATURES, "--bin=consul-operator", "--bin=paths"]))?;
+    log.run(tools::test_programs(&[]).args(["--tests", "--no-run"]))?;
     log.run(tools::test_programs(TEST_PROGRAMS).arg("--no-run"))
 }
 
