@@ -20,8 +20,8 @@ use crate::kubectl::wait_for;
 const WRITERS: usize = 4;
 /// Prefix of the keys.
 pub const PREFIX: &str = "load/";
-/// Delay after an error, to avoid a busy loop when connections are refused.
-const ERROR_PAUSE: Duration = Duration::from_millis(10);
+/// Minimum interval between the requests of one writer, so that the writers do not use all CPU time of the machine.
+const INTERVAL: Duration = Duration::from_millis(40);
 
 /// Results of the clients.
 #[derive(Debug, Deserialize, Serialize)]
@@ -88,7 +88,10 @@ pub fn run(address: &str) -> Result<()> {
 }
 
 fn write(shared: &Shared) {
+    let mut due = Instant::now();
     while !shared.stop.load(Ordering::Relaxed) {
+        std::thread::sleep(due.saturating_duration_since(Instant::now()));
+        due = Instant::now() + INTERVAL;
         let key = shared.base + shared.next.fetch_add(1, Ordering::Relaxed);
         let result = request("PUT", shared.address, &format!("/v1/kv/{PREFIX}{key}"), &key.to_string());
         let (Ok(mut report), Ok(mut last)) = (shared.report.lock(), shared.last_acknowledged.lock()) else { return };
@@ -113,8 +116,6 @@ fn write(shared: &Shared) {
         if report.samples.len() < 8 {
             report.samples.insert(problem);
         }
-        drop((report, last));
-        std::thread::sleep(ERROR_PAUSE);
     }
 }
 

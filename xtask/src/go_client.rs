@@ -29,8 +29,8 @@ const PACKAGES: &[(&str, &str)] =
     &[("github.com/hashicorp/consul/api", "api.test"), ("github.com/hashicorp/consul/api/watch", "watch.test")];
 /// Number of concurrent tests, each with its own agent.
 const PARALLEL: &str = "-test.parallel=4";
-/// Timeout of the test programs.
-const TIMEOUT: &str = "-test.timeout=300s";
+/// Timeout of the test programs, which take up to four minutes on a busy machine.
+const TIMEOUT: &str = "-test.timeout=600s";
 /// Environment variable with a regular expression. If it is set, only matching tests run, including exceptions.
 const ONLY: &str = "GO_CLIENT_TEST";
 
