@@ -62,8 +62,8 @@ enum Moment {
 
 /// Parameters of the tested operator.
 #[derive(Deserialize, Serialize)]
-struct Order {
-    trouble: Fault,
+struct InjectionPlan {
+    fault: Fault,
     program: String,
     image: String,
     namespace: String,
@@ -86,17 +86,17 @@ pub struct FaultyOperator(Child);
 
 impl FaultyOperator {
     /// Starts the operator for one namespace, in which no other operator may be active.
-    pub fn start(environment: &Environment, trouble: Fault, namespace: &str) -> Result<Self> {
+    pub fn start(environment: &Environment, fault: Fault, namespace: &str) -> Result<Self> {
         let token = ["create", "token", "concord-operator", "-n", "concord-system", "--duration=1h"];
-        let order = Order {
-            trouble,
+        let plan = InjectionPlan {
+            fault,
             program: environment.operator.clone(),
             image: environment.image.clone(),
             namespace: namespace.to_owned(),
             kubeconfig: environment.kubeconfig.clone(),
             token: environment.kubectl.run(&token)?.trim().to_owned(),
         };
-        let mut command = inside(&environment.node_namespace, &["trouble", &serde_json::to_string(&order)?])?;
+        let mut command = inside(&environment.node_namespace, &["faults", &serde_json::to_string(&plan)?])?;
         let child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("cannot start the operator")?;
         Ok(Self(child))
@@ -108,7 +108,7 @@ impl FaultyOperator {
         let mut text = String::new();
         self.0.stdout.take().context("it has no output")?.read_to_string(&mut text)?;
         self.0.wait()?;
-        serde_json::from_str(text.trim()).context("the operator in trouble printed no report")
+        serde_json::from_str(text.trim()).context("the operator with injected faults printed no report")
     }
 }
 
@@ -122,11 +122,11 @@ impl Drop for FaultyOperator {
 
 /// Keeps the operator running until stdin is closed.
 #[tokio::main]
-pub async fn run(order: &str) -> Result<()> {
-    let order: Order = serde_json::from_str(order)?;
+pub async fn run(plan: &str) -> Result<()> {
+    let plan: InjectionPlan = serde_json::from_str(plan)?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let dir = tempfile::tempdir()?;
-    let proxy = Arc::new(Proxy::new(&order, &format!("http://{}", listener.local_addr()?), dir.path()).await?);
+    let proxy = Arc::new(Proxy::new(&plan, &format!("http://{}", listener.local_addr()?), dir.path()).await?);
     let serving = tokio::spawn(serve(listener, Arc::clone(&proxy)));
     let stop = tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new()));
     tokio::pin!(stop);
@@ -157,7 +157,7 @@ async fn serve(listener: TcpListener, proxy: Arc<Proxy>) {
 
 /// Proxy between the operator and the API server.
 struct Proxy {
-    trouble: Fault,
+    fault: Fault,
     client: kube::Client,
     operators: Mutex<Vec<Option<Child>>>,
     command: Mutex<Command>,
@@ -169,7 +169,7 @@ struct Proxy {
 }
 
 impl Proxy {
-    async fn new(order: &Order, address: &str, dir: &Path) -> Result<Self> {
+    async fn new(plan: &InjectionPlan, address: &str, dir: &Path) -> Result<Self> {
         let file = dir.join("kubeconfig");
         let rough = json!({
             "apiVersion": "v1",
@@ -179,16 +179,16 @@ impl Proxy {
             "current-context": "rough",
         });
         std::fs::write(&file, rough.to_string())?;
-        let mut command = Command::new(&order.program);
-        command.args(["run", "--health-addr=127.0.0.1:0", &format!("--namespace={}", order.namespace)]);
-        command.arg(format!("--image={}", order.image)).env("KUBECONFIG", &file).env("RUST_LOG", "warn");
+        let mut command = Command::new(&plan.program);
+        command.args(["run", "--health-addr=127.0.0.1:0", &format!("--namespace={}", plan.namespace)]);
+        command.arg(format!("--image={}", plan.image)).env("KUBECONFIG", &file).env("RUST_LOG", "warn");
         command.env_remove("POD_NAMESPACE").stdin(Stdio::null()).stdout(Stdio::null());
-        let kubeconfig = kube::config::Kubeconfig::read_from(&order.kubeconfig)?;
+        let kubeconfig = kube::config::Kubeconfig::read_from(&plan.kubeconfig)?;
         let mut config = kube::Config::from_custom_kubeconfig(kubeconfig, &Default::default()).await?;
-        config.auth_info = kube::config::AuthInfo { token: Some(order.token.clone().into()), ..Default::default() };
-        let count = if order.trouble == Fault::Doubled { 2 } else { 1 };
+        config.auth_info = kube::config::AuthInfo { token: Some(plan.token.clone().into()), ..Default::default() };
+        let count = if plan.fault == Fault::Doubled { 2 } else { 1 };
         Ok(Self {
-            trouble: order.trouble,
+            fault: plan.fault,
             client: kube::Client::try_from(config)?,
             operators: Mutex::new((0..count).map(|_| None).collect()),
             command: Mutex::new(command),
@@ -227,7 +227,7 @@ impl Proxy {
         let Ok(body) = body.collect().await else { return refusal(StatusCode::BAD_REQUEST, "BadRequest") };
         let body = body.to_bytes();
         let moment = self.moment(&parts, &body);
-        if self.trouble == Fault::Refused
+        if self.fault == Fault::Refused
             && is_watch(&parts)
             && self.watches.fetch_add(1, Ordering::Relaxed) < WATCHES_LOST
         {
@@ -243,7 +243,7 @@ impl Proxy {
     /// Kills the operator, or returns this error to it.
     fn inject_fault(&self, status: StatusCode, reason: &str) -> Response<Body> {
         self.faults.fetch_add(1, Ordering::Relaxed);
-        if self.trouble == Fault::Killed {
+        if self.fault == Fault::Killed {
             self.kill();
         }
         refusal(status, reason)
@@ -251,7 +251,7 @@ impl Proxy {
 
     async fn forward(&self, mut parts: Parts, body: Body) -> Response<Body> {
         parts.headers.remove(header::HOST);
-        if self.trouble == Fault::Refused && is_watch(&parts) {
+        if self.fault == Fault::Refused && is_watch(&parts) {
             parts.uri = ending_soon(&parts.uri);
         }
         match self.client.send(Request::from_parts(parts, body)).await {
@@ -283,14 +283,14 @@ impl Proxy {
         let mut content: Value = serde_json::from_slice(body).unwrap_or_default();
         forget_changing(&mut content);
         let times = times_seen(&|hasher| (parts.method.as_str(), path, content.to_string()).hash(hasher));
-        let moment = match (self.trouble, times) {
+        let moment = match (self.fault, times) {
             (Fault::Killed, 0) => Moment::Before,
             (Fault::Killed, 1) => Moment::After,
             (Fault::Refused, 0) if self.faults.load(Ordering::Relaxed).is_multiple_of(2) => Moment::Before,
             (Fault::Refused, 0) => Moment::After,
             _ => return None,
         };
-        let most = if self.trouble == Fault::Refused { REFUSALS_MAX } else { FAULTS_MAX };
+        let most = if self.fault == Fault::Refused { REFUSALS_MAX } else { FAULTS_MAX };
         (times_seen(&|hasher| path.hash(hasher)) < most).then_some(moment)
     }
 }

@@ -93,15 +93,15 @@ impl ClusterUnderTest<'_> {
     }
 
     /// Runs `act` while the operator fails, and records the number of failures.
-    fn during(&self, trouble: Fault, what: &str, act: impl FnOnce() -> Result<()>) -> Result<()> {
+    fn during(&self, fault: Fault, what: &str, act: impl FnOnce() -> Result<()>) -> Result<()> {
         let start = Instant::now();
-        let operator = FaultyOperator::start(self.environment, trouble, NAMESPACE)?;
+        let operator = FaultyOperator::start(self.environment, fault, NAMESPACE)?;
         act()?;
         let time = seconds(start.elapsed());
         let report = operator.stop()?;
-        ensure!(trouble == Fault::Doubled || report.faults > 0, "the operator had no trouble: {report:?}");
+        ensure!(fault == Fault::Doubled || report.faults > 0, "no fault was injected: {report:?}");
         let (faults, starts) = (report.faults, report.starts);
-        let how = match trouble {
+        let how = match fault {
             Fault::Killed => format!("operator killed {faults}x"),
             Fault::Refused => format!("{faults} requests refused"),
             Fault::Doubled => format!("{starts} operators at once"),
@@ -110,11 +110,11 @@ impl ClusterUnderTest<'_> {
         Ok(())
     }
 
-    fn under_load(&self, trouble: Fault, what: &str, act: impl FnOnce() -> Result<()>) -> Result<()> {
+    fn under_load(&self, fault: Fault, what: &str, act: impl FnOnce() -> Result<()>) -> Result<()> {
         let service = self.environment.kubectl.get(&["service", "consul", "-n", NAMESPACE])?;
         let address = format!("{}:8500", text(&service, "/spec/clusterIP"));
         let load = Load::start(&self.environment.node_namespace, &address)?;
-        self.during(trouble, what, act)?;
+        self.during(fault, what, act)?;
         let report = load.stop()?;
         let (written, gap) = (report.acknowledged.len(), report.gap_ms as f64 / 1000.0);
         self.environment

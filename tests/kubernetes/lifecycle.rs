@@ -33,26 +33,26 @@ pub fn resized(environment: &Environment) -> Result<()> {
 
 /// Updates the servers while the first one is unhealthy and the active operator is killed. The unhealthy server must be
 /// replaced first, and the other operator must complete the update.
-pub fn updated_with_a_sick_server_and_without_its_operator(environment: &Environment) -> Result<()> {
+pub fn updated_with_an_unhealthy_server_and_without_its_operator(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
     let before = uids(environment)?;
     kubectl.run(&["set", "image", "pod/consul-server-0", "consul=concord-test/missing:1"])?;
-    wait_for("a sick server", READY_MAX, || {
+    wait_for("an unhealthy server", READY_MAX, || {
         let pod = kubectl.get(&["pod", "consul-server-0"])?;
         let conditions = pod["status"]["conditions"].as_array().cloned().unwrap_or_default();
         Ok(conditions.iter().any(|one| one["type"] == "Ready" && one["status"] == "False").then_some(()))
     })?;
-    under_load(environment, "update with a sick server, operator killed", || {
+    under_load(environment, "update with an unhealthy server, operator killed", || {
         let start = Instant::now();
         patch(environment, r#"{"spec":{"server":{"extraConfig":{"raft_trailing_logs":9000}}}}"#)?;
         wait_for("the update begun", READY_MAX, || {
             let pods = server_pods(environment)?;
-            let sick_is_gone = pods.iter().all(|pod| {
+            let unhealthy_is_gone = pods.iter().all(|pod| {
                 text(pod, "/metadata/name") != "consul-server-0" || !before.contains(&text(pod, "/metadata/uid"))
             });
             let others = pods.iter().filter(|pod| before.contains(&text(pod, "/metadata/uid"))).count();
-            ensure!(sick_is_gone || others == 3, "a healthy server went before the sick one");
-            Ok(sick_is_gone.then_some(()))
+            ensure!(unhealthy_is_gone || others == 3, "a healthy server went before the unhealthy one");
+            Ok(unhealthy_is_gone.then_some(()))
         })?;
         let lease = kubectl.get(&["lease", "concord-operator", "-n", "concord-system"])?;
         let holder = text(&lease, "/spec/holderIdentity");

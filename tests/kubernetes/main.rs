@@ -1,7 +1,7 @@
 //! End-to-end tests on a real Kubernetes. They run in order, and each depends on the results of the previous ones.
 //!
 //! `cargo test` alone cannot run them: `cargo xtask test kubernetes` starts the cluster and sets the environment
-//! variables. With the argument `load`, `calls`, `http`, `exchange` or `trouble`, the same program runs inside the cluster's network.
+//! variables. With the argument `load`, `calls`, `http`, `exchange` or `faults`, the same program runs inside the cluster's network.
 
 mod cluster;
 mod compare;
@@ -53,8 +53,8 @@ const CASES: &[Case] = &[
     ("a_drain_waits_for_the_disruption_budget", lifecycle::node_drained),
     ("five_servers_and_three_again_lose_nothing", lifecycle::resized),
     (
-        "an_update_survives_a_sick_server_and_a_killed_operator",
-        lifecycle::updated_with_a_sick_server_and_without_its_operator,
+        "an_update_survives_an_unhealthy_server_and_a_killed_operator",
+        lifecycle::updated_with_an_unhealthy_server_and_without_its_operator,
     ),
     ("the_gossip_key_is_changed_without_a_gap", lifecycle::gossip_key_rotated),
     ("a_hibernated_cluster_wakes_with_all_it_had", lifecycle::hibernated),
@@ -64,7 +64,7 @@ const CASES: &[Case] = &[
     ("pods_run_envoy_on_request", sidecar::on_request),
     ("pods_run_envoy_with_acls", sidecar::with_acls),
     ("deleting_the_cluster_cleans_up", install::cluster_deleted),
-    ("an_operator_in_trouble_loses_nothing", interrupted::whole_life),
+    ("an_operator_with_injected_faults_loses_nothing", interrupted::whole_life),
     ("two_datacenters_answer_for_each_other", federation::two_datacenters),
     ("an_uninstalled_operator_holds_nobody_up", install::uninstalled),
 ];
@@ -79,7 +79,7 @@ fn main() -> ExitCode {
     let inside = match words.as_slice() {
         ["load", address] => Some(load::run(address)),
         ["calls", address] => Some(mesh_cost::call(address)),
-        ["trouble", order] => Some(fault_injection::run(order)),
+        ["faults", plan] => Some(fault_injection::run(plan)),
         ["http", method, address, path] => Some(http::print(method, address, path)),
         ["exchange", method, address, path, body] => Some(http::exchange(method, address, path, body)),
         _ => None,

@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 pub const USAGE: &str = "\
 Usage: kubectl consul COMMAND [OPTION...] [ARGUMENT]
 
-Looks after a ConsulCluster.
+Manages a ConsulCluster.
 
 Commands:
   status                    How the cluster and each of its servers is
