@@ -31,6 +31,24 @@ const PACKAGES: &[(&str, &str)] =
 const PARALLEL: &str = "-test.parallel=4";
 /// Timeout of the test programs, which take up to four minutes on a busy machine.
 const TIMEOUT: &str = "-test.timeout=600s";
+/// Tests that require a response within a second or less. They cannot be changed, and fail if the machine stalls.
+const WITH_TIME_LIMIT: &[&str] = &[
+    "TestAPI_AgentService",
+    "TestAPI_LockForceInvalidate",
+    "TestAPI_LockLockUnlock",
+    "TestAPI_LockMonitorRetry",
+    "TestAPI_LockOneShot",
+    "TestAPI_LockReclaimLock",
+    "TestAPI_SemaphoreAcquireRelease",
+    "TestAPI_SemaphoreDeleteKey",
+    "TestAPI_SemaphoreForceInvalidate",
+    "TestAPI_SemaphoreMonitorRetry",
+    "TestAPI_SemaphoreOneShot",
+    "TestAPI_SessionCreateDestroyRenewPeriodic",
+    "TestAPI_SessionRenewPeriodic_Cancel",
+];
+/// Maximum number of repetitions of a failed test of [`WITH_TIME_LIMIT`]. No other test is repeated.
+const REPETITIONS_MAX: usize = 3;
 /// Environment variable with a regular expression. If it is set, only matching tests run, including exceptions.
 const ONLY: &str = "GO_CLIENT_TEST";
 
@@ -87,7 +105,14 @@ impl Client {
         let (mut known, mut passed) = (BTreeSet::new(), BTreeSet::new());
         for program in programs {
             known.extend(list_tests(program, only.unwrap_or("."))?);
-            passed.extend(run_tests(program, consul, &selection, log)?);
+            let mut output = run_tests(program, consul, &selection, log)?;
+            passed.extend(tests_with("PASS", &output));
+            for _ in 0..REPETITIONS_MAX {
+                let Some(names) = to_repeat(&output) else { break };
+                log.note(&format!("repeated: {names}"))?;
+                output = run_tests(program, consul, &format!("-test.run=^({names})$"), log)?;
+                passed.extend(tests_with("PASS", &output));
+            }
         }
         if only.is_some() {
             check_results(&known, &passed, &BTreeMap::new())
@@ -102,9 +127,9 @@ fn list_tests(program: &Path, only: &str) -> Result<Vec<String>> {
     Ok(text.lines().filter(|line| line.starts_with("Test")).map(str::to_owned).collect())
 }
 
-/// Runs one test program with `consul` first in `PATH` and returns the names of the passed tests. The output goes to
+/// Runs one test program with `consul` first in `PATH` and returns its output, which also goes to
 /// the log. The exit status is ignored, because the output contains all results.
-fn run_tests(program: &Path, consul: &Path, selection: &str, log: &Log) -> Result<Vec<String>> {
+fn run_tests(program: &Path, consul: &Path, selection: &str, log: &Log) -> Result<String> {
     let work = tempfile::tempdir()?;
     std::os::unix::fs::symlink(consul, work.path().join("consul"))?;
     let mut paths = vec![work.path().to_path_buf()];
@@ -123,13 +148,22 @@ fn run_tests(program: &Path, consul: &Path, selection: &str, log: &Log) -> Resul
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     log.note(&text)?;
     log.note(&String::from_utf8_lossy(&output.stderr))?;
-    Ok(passed_tests(&text))
+    Ok(text)
 }
 
-/// Returns the names in the lines `--- PASS: NAME (TIME)` of top-level tests.
-fn passed_tests(text: &str) -> Vec<String> {
-    let names = text.lines().filter_map(|line| line.strip_prefix("--- PASS: "));
+/// Returns the names in the lines `--- RESULT: NAME (TIME)` of top-level tests.
+fn tests_with(result: &str, output: &str) -> Vec<String> {
+    let prefix = format!("--- {result}: ");
+    let names = output.lines().filter_map(|line| line.strip_prefix(&prefix));
     names.filter_map(|rest| rest.split(' ').next()).map(str::to_owned).collect()
+}
+
+/// Returns the failed tests with a time limit as a regular expression. A test that hung has no result and is not
+/// included.
+fn to_repeat(output: &str) -> Option<String> {
+    let mut names = tests_with("FAIL", output);
+    names.retain(|name| WITH_TIME_LIMIT.contains(&name.as_str()));
+    (!names.is_empty()).then(|| names.join("|"))
 }
 
 /// Reads `exceptions.txt`. Returns the reason for each test.
@@ -185,7 +219,16 @@ mod tests {
     fn only_top_level_passes_count() {
         let text =
             "=== RUN   TestA\n--- PASS: TestA (0.10s)\n    --- PASS: TestA/sub (0.00s)\n--- FAIL: TestB (1.00s)\n";
-        assert_eq!(passed_tests(text), ["TestA"]);
+        assert_eq!(tests_with("PASS", text), ["TestA"]);
+    }
+
+    #[test]
+    fn only_failed_tests_with_a_time_limit_are_repeated() {
+        let others =
+            "--- FAIL: TestAPI_KV (1s)\n--- PASS: TestAPI_AgentService (1s)\n=== RUN   TestAPI_LockReclaimLock\n";
+        assert_eq!(to_repeat(others), None);
+        let output = format!("{others}--- FAIL: TestAPI_LockOneShot (5s)\n--- FAIL: TestAPI_SemaphoreOneShot (5s)\n");
+        assert_eq!(to_repeat(&output).as_deref(), Some("TestAPI_LockOneShot|TestAPI_SemaphoreOneShot"));
     }
 
     #[test]

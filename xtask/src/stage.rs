@@ -10,6 +10,8 @@ use anyhow::{Context as _, Result, bail};
 
 /// Maximum number of log lines that are printed after a failure.
 const PRINTED_LINES: usize = 200;
+/// Prefixes of the log lines that are always printed.
+const PRINTED_NOTES: [&str; 3] = ["measured: ", "repeated: ", "skipped: "];
 
 /// Test counts of the finished stages.
 #[derive(Clone, Copy, Debug, Default)]
@@ -86,7 +88,7 @@ pub fn run(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<
     };
     let _output = crate::progress::lock_output();
     let lines = text.lines().map(|line| line.strip_prefix("# ").unwrap_or(line));
-    for line in lines.filter(|line| line.starts_with("measured: ") || line.starts_with("skipped: ")) {
+    for line in lines.filter(|line| PRINTED_NOTES.iter().any(|prefix| line.starts_with(prefix))) {
         println!("    {line}");
     }
     match &result {
