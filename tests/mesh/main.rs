@@ -4,6 +4,7 @@
 
 mod gateways;
 mod hostile;
+mod intentions;
 
 use std::path::Path;
 use std::time::Duration;
@@ -52,6 +53,13 @@ impl Mesh {
             found if found == wanted => Ok(()),
             found => Err(found),
         });
+    }
+
+    /// Returns the parts of its configuration that the proxy of `api` has rejected.
+    fn rejected(&self) -> serde_json::Value {
+        let proxies = self.agent.get_json("/v1/agent/connect/proxies");
+        let api = proxies.as_array().and_then(|all| all.iter().find(|proxy| proxy["Service"] == "api").cloned());
+        api.unwrap_or_default()["Rejected"].clone()
     }
 
     /// Checks that no listener was changed since the start of both proxies.
@@ -131,12 +139,7 @@ fn a_rejected_listener_is_sent_once_and_shown() {
     let broken = json!({"Name": "builtin/lua", "Arguments": {"Listener": "inbound", "Script": "this is not Lua"}});
     let defaults = json!({"Kind": "service-defaults", "Name": "api", "Protocol": "http", "EnvoyExtensions": [broken]});
     set_entry(&mesh.agent, &defaults);
-    let rejected = || {
-        let proxies = mesh.agent.get_json("/v1/agent/connect/proxies");
-        let api = proxies.as_array().and_then(|all| all.iter().find(|proxy| proxy["Service"] == "api").cloned());
-        api.unwrap_or_default()["Rejected"].clone()
-    };
-    eventually("the agent shows the reason", TIMEOUT, || match rejected() {
+    eventually("the agent shows the reason", TIMEOUT, || match mesh.rejected() {
         rendered if rendered[0]["Type"] == "listener" && rendered[0]["Reason"].to_string().contains("Lua") => Ok(()),
         rendered => Err(rendered.to_string()),
     });
@@ -147,7 +150,7 @@ fn a_rejected_listener_is_sent_once_and_shown() {
     let mut repaired = defaults;
     repaired["EnvoyExtensions"] = json!([]);
     set_entry(&mesh.agent, &repaired);
-    eventually("nothing is rejected any more", TIMEOUT, || match rejected() {
+    eventually("nothing is rejected any more", TIMEOUT, || match mesh.rejected() {
         rendered if rendered == json!([]) => Ok(()),
         rendered => Err(rendered.to_string()),
     });

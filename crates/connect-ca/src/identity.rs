@@ -56,12 +56,25 @@ impl Identity {
     pub fn uri(&self) -> String {
         match self {
             Self::Service { trust_domain, datacenter, name } => {
-                format!("spiffe://{trust_domain}/ns/default/dc/{}/svc/{}", escape(datacenter), escape(name))
+                format!("{}{}{}", Self::service_prefix(trust_domain), escape(datacenter), Self::service_suffix(name))
             }
             Self::Agent { trust_domain, datacenter, name } => {
                 format!("spiffe://{trust_domain}/agent/client/dc/{}/id/{}", escape(datacenter), escape(name))
             }
         }
+    }
+
+    /// Returns the start of the URIs of all services of a mesh. The datacenter follows.
+    #[must_use]
+    pub fn service_prefix(trust_domain: &str) -> String {
+        format!("spiffe://{trust_domain}/ns/default/dc/")
+    }
+
+    /// Returns the end of the URIs of a service. Proxies ignore only the case of ASCII letters, so a name with other
+    /// characters is in lower case: the URIs of two names are then equal for proxies if the names are equal in the catalog.
+    #[must_use]
+    pub fn service_suffix(name: &str) -> String {
+        format!("/svc/{}", if name.is_ascii() { escape(name) } else { escape(&name.to_lowercase()) })
     }
 
     /// Returns the trust domain and the datacenter.

@@ -210,6 +210,12 @@ impl SigningRequest {
         if self.names.iter().any(is_servers) {
             return Err(CaError::Request("the CSR must not have the name of a server".to_owned()));
         }
+        // Envoy also compares the DNS names of a caller with intentions, so none may look like a part of a URI.
+        let is_host_name =
+            |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte));
+        if self.names.iter().any(|name| matches!(name, SanType::DnsName(name) if !is_host_name(name.as_str()))) {
+            return Err(CaError::Request("the CSR has a DNS name that is not a host name".to_owned()));
+        }
         Ok(())
     }
 }

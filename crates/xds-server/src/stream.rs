@@ -51,7 +51,7 @@ async fn run(
     stream.authorize().await?;
     let (connected, mut views) = Connected::new(&shared.proxies, &node.id, &stream.proxy.identity(), version(&node));
     tracing::info!(target: "agent::xds", proxy = node.id, version = version(&node), "a proxy connected");
-    stream.handle(first, &connected)?;
+    stream.handle(first)?;
     stream.follow();
     let mut authorization = interval(AUTHORIZE_INTERVAL);
     authorization.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -59,7 +59,7 @@ async fn run(
     loop {
         tokio::select! {
             request = requests.next() => match request? {
-                Some(request) => stream.handle(request, &connected)?,
+                Some(request) => stream.handle(request)?,
                 None => return Ok(()),
             },
             changes = stream.followers.changes() => stream.take_changes(changes),
@@ -70,6 +70,7 @@ async fn run(
         for response in stream.responses() {
             responses.send(&response).map_err(|error| Status::new(Code::Unavailable, error.to_string()))?;
         }
+        connected.set_rejections(&stream.session);
     }
 }
 
@@ -91,14 +92,13 @@ impl Stream {
         self.shared.authorize(&self.token, &self.proxy.identity()).await
     }
 
-    fn handle(&mut self, request: DeltaDiscoveryRequest, connected: &Connected) -> Result<(), Status> {
+    fn handle(&mut self, request: DeltaDiscoveryRequest) -> Result<(), Status> {
         let rejections = self.session.handle(request);
         let rejections = rejections.map_err(|error| Status::new(Code::ResourceExhausted, error.to_string()))?;
         for (kind, name, rejection) in rejections {
             let (proxy, kind, reason) = (&self.proxy.service.id, kind.name(), &rejection.reason);
-            tracing::error!(target: "agent::xds", %proxy, kind, name, reason, "a proxy rejected a part of its configuration and keeps the previous one");
+            tracing::error!(target: "agent::xds", %proxy, kind, name, reason, "a proxy rejected a part of its configuration");
         }
-        connected.set_rejections(&self.session);
         Ok(())
     }
 

@@ -7,6 +7,7 @@ use model::Json;
 use serde_json::json;
 
 use crate::envoy::{address, any, extension};
+use crate::limits::PATTERN_SIZE_MAX;
 use crate::snapshot::setting;
 
 /// Cluster of the agent.
@@ -96,6 +97,10 @@ impl Bootstrap {
             "static_resources": {"clusters": clusters, "listeners": listeners},
             "stats_config": self.statistics()?,
             "dynamic_resources": self.dynamic_resources(),
+            "layered_runtime": {"layers": [
+                {"name": "base", "static_layer": {"re2.max_program_size.error_level": PATTERN_SIZE_MAX}},
+                {"name": "admin", "admin_layer": {}},
+            ]},
         });
         if !self.node_name.is_empty() {
             document["node"]["metadata"]["node_name"] = self.node_name.as_str().into();

@@ -75,7 +75,8 @@ pub(crate) fn host_names(snapshot: &Snapshot<'_>) -> Vec<String> {
     }
     let (datacenter, domain) = (&snapshot.proxy.datacenter, &snapshot.proxy.dns_domain);
     let mut names = vec![format!("*.ingress.{domain}"), format!("*.ingress.{datacenter}.{domain}")];
-    names.extend(links(snapshot).into_iter().flat_map(|link| link.hosts).filter(|host| host != WILDCARD));
+    let hosts = links(snapshot).into_iter().flat_map(|link| link.hosts).filter(|host| host != WILDCARD);
+    names.extend(hosts.filter_map(|host| host.split(':').next().map(str::to_owned)));
     names.sort_unstable();
     names.dedup();
     names

@@ -17,6 +17,9 @@ pub(crate) const NETWORK_FILTER: &str = "envoy.extensions.filters.network.rbac.v
 /// Type of the filter for requests.
 pub(crate) const HTTP_FILTER: &str = "envoy.extensions.filters.http.rbac.v3.RBAC";
 
+/// Permissions that are compared in one list. Each repeats the denials before it, so longer lists are split.
+const FLAT_PERMISSIONS_MAX: usize = 16;
+
 /// Decision about a caller.
 #[derive(Clone, Debug, PartialEq)]
 enum Rule {
@@ -57,6 +60,26 @@ impl Policy {
         policy
     }
 
+    /// Returns the policy that denies all callers.
+    pub(crate) fn closed() -> Self {
+        Self::new(Vec::new(), false, false)
+    }
+
+    /// Returns the policy in which all callers with a regular expression in their permissions are denied.
+    pub(crate) fn without_patterns(&self) -> Self {
+        let has_pattern = |permission: &Json| {
+            let http = &permission["HTTP"];
+            !text(http, "PathRegex").is_empty() || list(http, "Header").iter().any(|it| !text(it, "Regex").is_empty())
+        };
+        let mut policy = self.clone();
+        for rule in policy.callers.values_mut().chain([&mut policy.others]) {
+            if matches!(rule, Rule::Requests(permissions) if permissions.iter().any(has_pattern)) {
+                *rule = Rule::Deny;
+            }
+        }
+        policy
+    }
+
     /// Returns the callers that are denied by name, and whether the others are.
     pub(crate) fn denied(&self) -> Vec<&str> {
         let denied = self.callers.iter().filter(|(_, rule)| **rule == Rule::Deny).map(|(name, _)| name.as_str());
@@ -87,21 +110,31 @@ impl Policy {
     /// Returns the requests that a rule allows; `None` for none.
     fn permission(&self, rule: &Rule) -> Option<Json> {
         let Rule::Requests(permissions) = rule else { return (*rule == Rule::Allow).then(|| json!({"any": true})) };
-        let (mut allowed, mut denied) = (Vec::new(), Vec::new());
-        for permission in permissions {
-            let is_about_tokens = !permission["JWT"].is_null();
-            if text(permission, "Action") != "allow" {
-                // A rule about tokens cannot be checked yet. It denies with and without one.
-                denied.push(request(&permission["HTTP"]));
-            } else if !is_about_tokens {
-                allowed.push(except(request(&permission["HTTP"]), &denied));
-            }
-        }
+        // A JWT cannot be checked, so a permission that needs one denies its requests.
+        let allows = |permission: &Json| text(permission, "Action") == "allow" && permission["JWT"].is_null();
+        let decision = |permission: &Json| (allows(permission), request(&permission["HTTP"], allows(permission)));
+        let mut decisions: Vec<(bool, Json)> = permissions.iter().map(decision).collect();
         if self.allows_by_default {
-            allowed.push(except(json!({"any": true}), &denied));
+            decisions.push((true, json!({"any": true})));
         }
-        (!allowed.is_empty()).then(|| json!({"or_rules": {"rules": allowed}}))
+        first_match_allows(&decisions)
     }
+}
+
+/// Matches the requests for which the first matching decision is to allow; `None` if there are none.
+fn first_match_allows(decisions: &[(bool, Json)]) -> Option<Json> {
+    let denials = |before: &[(bool, Json)]| -> Vec<Json> {
+        before.iter().filter(|(allows, _)| !allows).map(|(_, request)| request.clone()).collect()
+    };
+    let allowed: Vec<Json> = if decisions.len() > FLAT_PERMISSIONS_MAX {
+        let (first, second) = decisions.split_at(decisions.len() / 2);
+        let later = first_match_allows(second).map(|allowed| except(allowed, &denials(first)));
+        first_match_allows(first).into_iter().chain(later).collect()
+    } else {
+        let allowing = decisions.iter().enumerate().filter(|(_, (allows, _))| *allows);
+        allowing.map(|(at, (_, request))| except(request.clone(), &denials(&decisions[..at]))).collect()
+    };
+    (!allowed.is_empty()).then(|| json!({"or_rules": {"rules": allowed}}))
 }
 
 fn except(permission: Json, denied: &[Json]) -> Json {
@@ -111,19 +144,19 @@ fn except(permission: Json, denied: &[Json]) -> Json {
     json!({"and_rules": {"rules": [permission, {"not_rule": {"or_rules": {"rules": denied}}}]}})
 }
 
-/// Matches the certificate of a caller; of any service of the mesh without a name.
+/// Matches the certificate of a caller; of any service of the mesh without a name. Certificates of all datacenters count,
+/// and names are compared without case. Envoy limits the size of regular expressions, so this uses none.
 fn caller(trust_domain: &str, name: Option<&str>) -> Json {
-    // Certificates of all datacenters count, and names are compared without case.
-    let (trust_domain, datacenter) = (trust_domain.to_owned(), "DATACENTER".to_owned());
-    let uri = Identity::Service { trust_domain, datacenter, name: name.unwrap_or_default().to_owned() }.uri();
-    let (before, after) = uri.split_once("DATACENTER").unwrap_or((&uri, ""));
-    let name = if name.is_some() { "" } else { "[^/]+" };
-    let pattern = format!("(?i){}[^/]+{}{name}", literal_pattern(before), literal_pattern(after));
-    json!({"authenticated": {"principal_name": {"safe_regex": {"regex": pattern}}}})
+    let uri = |way: &str, part: String| json!({"authenticated": {"principal_name": {way: part, "ignore_case": true}}});
+    let of_mesh = uri("prefix", Identity::service_prefix(trust_domain));
+    match name {
+        Some(name) => json!({"and_ids": {"ids": [uri("suffix", Identity::service_suffix(name)), of_mesh]}}),
+        None => of_mesh,
+    }
 }
 
 /// Matches the requests that a permission is about.
-fn request(http: &Json) -> Json {
+fn request(http: &Json, allows: bool) -> Json {
     let mut rules = Vec::new();
     let path = |matcher: Json| json!({"url_path": {"path": matcher}});
     match (text(http, "PathExact"), text(http, "PathPrefix"), text(http, "PathRegex")) {
@@ -132,10 +165,17 @@ fn request(http: &Json) -> Json {
         ("", prefix, _) => rules.push(path(json!({"prefix": prefix}))),
         (exact, ..) => rules.push(path(json!({"exact": exact}))),
     }
-    rules.extend(list(http, "Header").iter().map(|header| json!({"header": header_matcher(header)})));
-    let methods: Vec<&str> = list(http, "Methods").iter().filter_map(Json::as_str).collect();
+    for header in list(http, "Header") {
+        let mut matcher = header_matcher(header);
+        // Envoy's inverted comparisons do not match a missing header, so a caller could avoid a denial by leaving it out.
+        let is_inverted_denial = !allows && matcher["invert_match"].take() == true;
+        let rule = json!({"header": matcher});
+        rules.push(if is_inverted_denial { json!({"not_rule": rule}) } else { rule });
+    }
+    let method = |method: &Json| json!({"header": {"name": ":method", "string_match": {"exact": method}}});
+    let methods: Vec<Json> = list(http, "Methods").iter().map(method).collect();
     if !methods.is_empty() {
-        rules.push(json!({"header": method_matcher(&methods)}));
+        rules.push(json!({"or_rules": {"rules": methods}}));
     }
     match rules.len() {
         0 => json!({"any": true}),
@@ -146,6 +186,7 @@ fn request(http: &Json) -> Json {
 
 /// Matches the method of a request.
 pub(crate) fn method_matcher(methods: &[&str]) -> Json {
+    let methods: Vec<String> = methods.iter().copied().map(literal_pattern).collect();
     json!({"name": ":method", "string_match": {"safe_regex": {"regex": methods.join("|")}}})
 }
 
@@ -157,7 +198,8 @@ pub(crate) fn header_matcher(header: &Json) -> Json {
     match way {
         Some((field, way)) => matcher["string_match"] = json!({way: text(header, field)}),
         None if !text(header, "Regex").is_empty() => {
-            matcher["string_match"] = json!({"safe_regex": {"regex": text(header, "Regex")}});
+            let flags = if header["IgnoreCase"] == true { "(?i)" } else { "" };
+            matcher["string_match"] = json!({"safe_regex": {"regex": format!("{flags}{}", text(header, "Regex"))}});
         }
         None => matcher["present_match"] = true.into(),
     }
@@ -170,17 +212,38 @@ pub(crate) fn header_matcher(header: &Json) -> Json {
     matcher
 }
 
-/// Returns the resource with the settings of the filter. `dry_run` is the policy with the intentions that are only tried.
-pub(crate) fn filter(policy: &Policy, dry_run: Option<&Policy>, trust_domain: &str, is_http: bool) -> Json {
-    let mut settings = json!({"rules": policy.rbac(trust_domain)});
-    if let Some(dry_run) = dry_run {
-        settings["shadow_rules"] = dry_run.rbac(trust_domain);
+/// The filter that enforces the intentions of a service.
+pub(crate) struct IntentionFilter {
+    /// Name of its resource.
+    pub name: String,
+    pub policy: Policy,
+    /// Policy with the intentions that are only tried.
+    pub dry_run: Option<Policy>,
+    pub is_http: bool,
+}
+
+impl IntentionFilter {
+    /// Returns the resource with the settings of the filter.
+    pub(crate) fn document(&self, trust_domain: &str) -> Json {
+        self.with_rules(&self.policy, self.dry_run.as_ref(), trust_domain)
     }
-    if is_http {
-        return json!({"name": REQUESTS, "typed_config": any(HTTP_FILTER, settings)});
+
+    /// Returns what replaces the resource if Envoy rejects it, in order. None of them allows more than the resource.
+    pub(crate) fn replacements(&self, trust_domain: &str) -> [Json; 2] {
+        [self.policy.without_patterns(), Policy::closed()].map(|policy| self.with_rules(&policy, None, trust_domain))
     }
-    settings["stat_prefix"] = "connect_authz".into();
-    json!({"name": CONNECTIONS, "typed_config": any(NETWORK_FILTER, settings)})
+
+    fn with_rules(&self, policy: &Policy, dry_run: Option<&Policy>, trust_domain: &str) -> Json {
+        let mut settings = json!({"rules": policy.rbac(trust_domain)});
+        if let Some(dry_run) = dry_run {
+            settings["shadow_rules"] = dry_run.rbac(trust_domain);
+        }
+        if !self.is_http {
+            settings["stat_prefix"] = "connect_authz".into();
+        }
+        let message = if self.is_http { HTTP_FILTER } else { NETWORK_FILTER };
+        json!({"name": self.name, "typed_config": any(message, settings)})
+    }
 }
 
 #[cfg(test)]
@@ -200,9 +263,9 @@ mod tests {
         let rbac = policy.rbac("x.consul");
         let names: Vec<&String> = rbac["policies"].as_object().unwrap().keys().collect();
         assert_eq!(names, ["web"]);
-        let pattern = r"(?i)spiffe://x\.consul/ns/default/dc/[^/]+/svc/web";
-        let principal = &rbac["policies"]["web"]["principals"][0]["authenticated"]["principal_name"];
-        assert_eq!(principal["safe_regex"]["regex"], pattern);
+        let parts = &rbac["policies"]["web"]["principals"][0]["and_ids"]["ids"];
+        assert_eq!(parts[0]["authenticated"]["principal_name"]["suffix"], "/svc/web");
+        assert_eq!(parts[1]["authenticated"]["principal_name"]["prefix"], "spiffe://x.consul/ns/default/dc/");
     }
 
     #[test]
@@ -223,11 +286,36 @@ mod tests {
         let allowed = on_http.permission(&on_http.callers["web"]).unwrap();
         let root = json!({"and_rules": {"rules": [
             {"url_path": {"path": {"exact": "/"}}},
-            {"header": {"name": ":method", "string_match": {"safe_regex": {"regex": "GET|HEAD"}}}},
+            {"or_rules": {"rules": [
+                {"header": {"name": ":method", "string_match": {"exact": "GET"}}},
+                {"header": {"name": ":method", "string_match": {"exact": "HEAD"}}},
+            ]}},
         ]}});
         let admin = json!({"url_path": {"path": {"prefix": "/admin"}}});
         let expected = json!({"and_rules": {"rules": [root, {"not_rule": {"or_rules": {"rules": [admin]}}}]}});
         assert_eq!(allowed, json!({"or_rules": {"rules": [expected]}}));
         assert_eq!(Policy::new(vec![web], true, false).callers["web"], Rule::Deny, "there are no requests");
+    }
+
+    /// Evaluates rules whose leaves are lists of the requests that they match.
+    fn matches(rule: &Json, request: usize) -> bool {
+        match rule.as_object().and_then(|rule| rule.iter().next()) {
+            Some((way, rule)) if way == "not_rule" => !matches(rule, request),
+            Some((way, set)) if way == "or_rules" => list(set, "rules").iter().any(|rule| matches(rule, request)),
+            Some((_, set)) => list(set, "rules").iter().all(|rule| matches(rule, request)),
+            None => rule.as_array().unwrap().contains(&request.into()),
+        }
+    }
+
+    #[test]
+    fn long_lists_of_permissions_keep_their_order_and_stay_small() {
+        let decision = |at: usize| (at % 3 != 1, json!([at * 7 % 500, at * 11 % 500]));
+        let decisions: Vec<(bool, Json)> = (0..400).map(decision).collect();
+        let rule = first_match_allows(&decisions).unwrap();
+        for request in 0..500 {
+            let first = decisions.iter().find(|(_, rule)| matches(rule, request));
+            assert_eq!(matches(&rule, request), first.is_some_and(|(allows, _)| *allows), "{request}");
+        }
+        assert!(rule.to_string().len() < 50_000);
     }
 }

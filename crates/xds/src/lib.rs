@@ -26,6 +26,6 @@ mod terminating_gateway;
 
 pub use encode::EncodeError;
 pub use inputs::{ChainKey, InputKey, Inputs};
-pub use resource::{Kind, Resource, Version};
+pub use resource::{Kind, OnRejection, Resource, Version};
 pub use session::{Rejection, Session, SessionError};
 pub use snapshot::{Proxy, Snapshot, affected, leads_to_others, required_inputs};

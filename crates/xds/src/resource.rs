@@ -100,6 +100,19 @@ pub struct Resource {
     pub version: Version,
     /// Encoded message.
     pub bytes: Bytes,
+    /// Reaction if the proxy rejects this version.
+    pub on_rejection: OnRejection,
+}
+
+/// Reaction to the rejection of a resource. Without one, Envoy keeps the previous version, which may allow more.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OnRejection {
+    /// The proxy keeps the previous version.
+    Keep,
+    /// The proxy gets this resource instead.
+    Replace(Box<Resource>),
+    /// The resource is removed from the proxy.
+    Remove,
 }
 
 impl Resource {
@@ -109,6 +122,6 @@ impl Resource {
     /// Fails when the JSON has a part that Concord does not know, which only settings of users can cause.
     pub fn new(kind: Kind, name: &str, json: &Json) -> Result<Self, EncodeError> {
         let bytes = Bytes::from(encode(kind.message(), json)?);
-        Ok(Self { name: name.to_owned(), version: Version::of(&bytes), bytes })
+        Ok(Self { name: name.to_owned(), version: Version::of(&bytes), bytes, on_rejection: OnRejection::Keep })
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::discovery::{AnyMessage, DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveredResource};
 use crate::limits::NAMES_MAX;
-use crate::resource::{Kind, Resource, Version};
+use crate::resource::{Kind, OnRejection, Resource, Version};
 
 /// Subscription to all resources of a kind.
 const ALL: &str = "*";
@@ -45,7 +45,10 @@ struct Subscription {
     known: HashMap<String, Option<Version>>,
     /// Response that is not acknowledged yet, with the names in it.
     pending: Option<(String, Vec<String>)>,
-    rejected: BTreeMap<String, Rejection>,
+    /// Rejections of the current version of a resource, and then of its replacements.
+    rejected: BTreeMap<String, Vec<Rejection>>,
+    /// Resources of a rejected response, which are sent again one at a time to find the invalid one.
+    suspects: BTreeSet<String>,
     /// Something may have changed since the last response.
     is_outdated: bool,
 }
@@ -67,7 +70,7 @@ impl Session {
         let Some(kind) = Kind::of(&request.type_url) else { return Ok(Vec::new()) };
         let is_first = !self.subscriptions.contains_key(&kind);
         let subscription = self.subscriptions.entry(kind).or_default();
-        let rejections = subscription.acknowledge(&request);
+        let rejections = subscription.acknowledge(kind, &request);
         if is_first {
             subscription.wants_all = request.resource_names_subscribe.is_empty();
             let versions = request.initial_resource_versions.into_iter();
@@ -150,7 +153,9 @@ impl Session {
     /// Returns the resources that the proxy has rejected, with kind and name.
     pub fn rejections(&self) -> impl Iterator<Item = (Kind, &str, &Rejection)> {
         let all = self.subscriptions.iter();
-        all.flat_map(|(kind, it)| it.rejected.iter().map(|(name, rejection)| (*kind, name.as_str(), rejection)))
+        all.flat_map(|(kind, it)| {
+            it.rejected.iter().filter_map(|(name, all)| Some((*kind, name.as_str(), all.first()?)))
+        })
     }
 }
 
@@ -165,15 +170,16 @@ impl Subscription {
     }
 
     /// Handles the part of a request that is about the last response. Returns what was rejected.
-    fn acknowledge(&mut self, request: &DeltaDiscoveryRequest) -> Vec<(String, Rejection)> {
+    fn acknowledge(&mut self, kind: Kind, request: &DeltaDiscoveryRequest) -> Vec<(String, Rejection)> {
         let is_about = |(nonce, _): &mut (String, Vec<String>)| *nonce == request.response_nonce;
         let Some((_, sent)) = self.pending.take_if(is_about) else { return Vec::new() };
-        let Some(error) = &request.error_detail else {
-            for name in sent {
-                self.rejected.remove(&name);
-            }
+        let Some(error) = &request.error_detail else { return Vec::new() };
+        self.is_outdated = true;
+        if matches!(kind, Kind::Filter | Kind::Routes) && sent.len() > 1 {
+            // Envoy stops at the first invalid one of these, and does not name it.
+            self.suspects.extend(sent);
             return Vec::new();
-        };
+        }
         // Envoy uses the valid resources of a response and names the others in the error.
         let named: Vec<&String> = sent.iter().filter(|name| error.message.contains(name.as_str())).collect();
         let rejected = if named.is_empty() { sent.iter().collect() } else { named };
@@ -181,16 +187,40 @@ impl Subscription {
         for name in rejected {
             if let Some(Some(version)) = self.known.get(name) {
                 let rejection = Rejection { version: *version, reason: error.message.clone() };
-                self.rejected.insert(name.clone(), rejection.clone());
+                self.rejected.entry(name.clone()).or_default().push(rejection.clone());
                 rejections.push((name.clone(), rejection));
             }
         }
         rejections
     }
 
+    /// Returns what the proxy gets for a resource: the resource itself, or a replacement if the proxy has rejected it.
+    fn accepted_form(&self, mut resource: Resource) -> Option<Resource> {
+        let rejected = self.rejected.get(&resource.name).map(Vec::as_slice).unwrap_or_default();
+        while rejected.iter().any(|rejection| rejection.version == resource.version) {
+            match resource.on_rejection {
+                OnRejection::Keep => break,
+                OnRejection::Replace(replacement) => resource = *replacement,
+                OnRejection::Remove => return None,
+            }
+        }
+        Some(resource)
+    }
+
     /// Compares what the proxy has with the current resources. Returns the changed ones, each with whether the proxy had
     /// another version, and the names of removed ones.
     fn update(&mut self, current: Vec<Resource>, may_remove: bool) -> (Vec<(Resource, bool)>, Vec<String>) {
+        self.rejected.retain(|name, rejections| {
+            let version = rejections.first().map(|rejection| rejection.version);
+            current.iter().any(|resource| resource.name == *name && Some(resource.version) == version)
+        });
+        let current: Vec<Resource> = current.into_iter().filter_map(|resource| self.accepted_form(resource)).collect();
+        while let Some(name) = self.suspects.pop_first() {
+            if let Some(resource) = current.iter().find(|resource| resource.name == name && self.wants(&name)) {
+                self.known.insert(name, Some(resource.version));
+                return (vec![(resource.clone(), true)], Vec::new());
+            }
+        }
         let names: BTreeSet<String> = current.iter().map(|resource| resource.name.clone()).collect();
         let mut changed = Vec::new();
         for resource in current {
@@ -214,7 +244,6 @@ impl Subscription {
         removed.extend(unknown.cloned().collect::<Vec<_>>());
         removed.sort_unstable();
         for name in &removed {
-            self.rejected.remove(name);
             if self.names.contains(name) {
                 self.known.insert(name.clone(), None);
             } else {

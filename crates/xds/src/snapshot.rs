@@ -10,8 +10,8 @@ use serde::Deserialize as _;
 use crate::encode::EncodeError;
 use crate::envoy::text;
 use crate::inputs::{ChainKey, InputKey, Inputs};
-use crate::intentions::{self, Policy};
-use crate::resource::{Kind, Resource};
+use crate::intentions::{CONNECTIONS, IntentionFilter, Policy, REQUESTS};
+use crate::resource::{Kind, OnRejection, Resource};
 use crate::{access_log, clusters, gateway, listeners, routes, secrets, terminating_gateway};
 
 /// A proxy and its place.
@@ -270,7 +270,7 @@ impl<'a> Snapshot<'a> {
         let matching = self.inputs.json(intentions);
         let Some(Ok(all)) = matching.get(service).map(Option::<Vec<Intention>>::deserialize) else {
             // The unknown intentions could deny any caller.
-            return (Policy::new(Vec::new(), false, is_http), None);
+            return (Policy::closed(), None);
         };
         let all = all.unwrap_or_default();
         let policy = |intentions| Policy::new(intentions, self.proxy.allows_by_default, is_http);
@@ -284,6 +284,18 @@ impl<'a> Snapshot<'a> {
         self.policies(&InputKey::Intentions, &self.service, self.is_http())
     }
 
+    /// Returns the filters that enforce intentions.
+    fn intention_filters(&self) -> Vec<IntentionFilter> {
+        if self.is_terminating() {
+            return terminating_gateway::intention_filters(self);
+        }
+        let own = || {
+            let ((policy, dry_run), is_http) = (self.own_policies(), self.is_http());
+            IntentionFilter { name: if is_http { REQUESTS } else { CONNECTIONS }.to_owned(), policy, dry_run, is_http }
+        };
+        self.is_sidecar().then(own).into_iter().collect()
+    }
+
     /// Returns the access logs for listeners.
     pub(crate) fn access_logs(&self) -> Json {
         access_log::access_logs(&self.settings["AccessLogs"])
@@ -293,17 +305,12 @@ impl<'a> Snapshot<'a> {
     #[must_use]
     pub fn documents(&self, kind: Kind) -> Vec<(String, Json)> {
         match kind {
-            Kind::Cluster | Kind::Filter | Kind::Listener if self.is_terminating() => {
-                terminating_gateway::documents(self, kind)
-            }
+            Kind::Cluster | Kind::Listener if self.is_terminating() => terminating_gateway::documents(self, kind),
             Kind::Cluster => clusters::clusters(self),
             Kind::Endpoints => clusters::endpoints(self),
             Kind::Secret => secrets::secrets(self),
-            Kind::Filter if !self.is_sidecar() => Vec::new(),
             Kind::Filter => {
-                let (policy, dry_run) = self.own_policies();
-                let filter = intentions::filter(&policy, dry_run.as_ref(), &self.trust_domain, self.is_http());
-                vec![(text(&filter, "name").to_owned(), filter)]
+                self.intention_filters().iter().map(|it| (it.name.clone(), it.document(&self.trust_domain))).collect()
             }
             Kind::Listener => listeners::listeners(self),
             Kind::Routes => routes::routes(self),
@@ -314,14 +321,35 @@ impl<'a> Snapshot<'a> {
     /// JSON of Envoy can cause them.
     #[must_use]
     pub fn resources(&self, kind: Kind) -> (Vec<Resource>, Vec<(String, EncodeError)>) {
+        let encoded: Vec<_> = if kind == Kind::Filter {
+            self.intention_filters().iter().map(|filter| (filter.name.clone(), self.encode_filter(filter))).collect()
+        } else {
+            let encode = |(name, document): (String, Json)| {
+                let resource = Resource::new(kind, &name, &document);
+                (name, resource)
+            };
+            self.documents(kind).into_iter().map(encode).collect()
+        };
         let (mut resources, mut errors) = (Vec::new(), Vec::new());
-        for (name, document) in self.documents(kind) {
-            match Resource::new(kind, &name, &document) {
+        for (name, resource) in encoded {
+            match resource {
                 Ok(resource) => resources.push(resource),
                 Err(error) => errors.push((name, error)),
             }
         }
         (resources, errors)
+    }
+
+    /// Encodes a filter with its replacements. If Envoy rejects them all, it is removed, and Envoy refuses all callers.
+    fn encode_filter(&self, filter: &IntentionFilter) -> Result<Resource, EncodeError> {
+        let encode = |document: &Json, on_rejection| {
+            Resource::new(Kind::Filter, &filter.name, document).map(|resource| Resource { on_rejection, ..resource })
+        };
+        let mut on_rejection = OnRejection::Remove;
+        for replacement in filter.replacements(&self.trust_domain).iter().rev() {
+            on_rejection = OnRejection::Replace(Box::new(encode(replacement, on_rejection)?));
+        }
+        encode(&filter.document(&self.trust_domain), on_rejection)
     }
 }
 

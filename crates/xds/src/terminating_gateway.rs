@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::envoy::{address, extension, inbound_tls, separate_filter, text};
 use crate::inputs::InputKey;
-use crate::intentions::{self, CONNECTIONS, NETWORK_FILTER, Policy, REQUESTS};
+use crate::intentions::{CONNECTIONS, IntentionFilter, NETWORK_FILTER, Policy, REQUESTS};
 use crate::listeners::{HTTP_MANAGER, http_manager, inbound_filters, listener, read_server_names, tcp_proxy};
 use crate::resource::Kind;
 use crate::snapshot::{Snapshot, is_http, setting};
@@ -53,7 +53,6 @@ pub(crate) fn documents(snapshot: &Snapshot<'_>, kind: Kind) -> Vec<(String, Jso
     let all = links.iter().map(|link| Outside { snapshot, link });
     match kind {
         Kind::Cluster => all.filter_map(|it| Some((it.server_name(), it.cluster()?))).collect(),
-        Kind::Filter => all.map(|it| (it.filter_name(), it.filter())).collect(),
         Kind::Listener => {
             let chains: Vec<Json> = all.map(|it| it.chain()).collect();
             let port = snapshot.config("bind_port").as_i64().unwrap_or(snapshot.proxy.service.port);
@@ -62,8 +61,13 @@ pub(crate) fn documents(snapshot: &Snapshot<'_>, kind: Kind) -> Vec<(String, Jso
             found["filter_chains"] = chains.into();
             if links.is_empty() { Vec::new() } else { vec![(text(&found, "name").to_owned(), found)] }
         }
-        Kind::Endpoints | Kind::Secret | Kind::Routes => Vec::new(),
+        Kind::Endpoints | Kind::Secret | Kind::Filter | Kind::Routes => Vec::new(),
     }
+}
+
+/// Returns the filters that enforce the intentions of the services.
+pub(crate) fn intention_filters(snapshot: &Snapshot<'_>) -> Vec<IntentionFilter> {
+    links(snapshot).iter().map(|link| Outside { snapshot, link }.filter()).collect()
 }
 
 /// Returns the certificates of the services, by the names of their secrets.
@@ -109,11 +113,9 @@ impl Outside<'_> {
         self.snapshot.policies(&InputKey::IntentionsOf { service: service.to_owned() }, service, self.is_http())
     }
 
-    fn filter(&self) -> Json {
+    fn filter(&self) -> IntentionFilter {
         let (policy, dry_run) = self.policies();
-        let mut filter = intentions::filter(&policy, dry_run.as_ref(), &self.snapshot.trust_domain, self.is_http());
-        filter["name"] = self.filter_name().into();
-        filter
+        IntentionFilter { name: self.filter_name(), policy, dry_run, is_http: self.is_http() }
     }
 
     /// Returns the part of the listener for connections to the service.

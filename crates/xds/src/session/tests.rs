@@ -143,3 +143,18 @@ fn a_flood_of_names_ends_the_stream() {
     let other = DeltaDiscoveryRequest { type_url: "x".to_owned(), ..DeltaDiscoveryRequest::default() };
     assert_eq!(Session::default().handle(other), Ok(Vec::new()));
 }
+
+#[test]
+fn only_the_invalid_filter_of_a_rejected_response_is_replaced() {
+    let mut stream = Stream::default();
+    let filter = |name, content, on_rejection| Resource { on_rejection, ..resource(Kind::Filter, name, content) };
+    let replaceable = |name| filter(name, "1", OnRejection::Replace(Box::new(filter(name, "2", OnRejection::Remove))));
+    stream.resources.insert(Kind::Filter, vec![replaceable("a"), replaceable("b")]);
+    assert_eq!(stream.subscribe(Kind::Filter, &["a", "b"]), ["filter +a +b"]);
+    assert_eq!(stream.acknowledge(Kind::Filter, Some("invalid")), ["filter +a"]);
+    assert_eq!(stream.acknowledge(Kind::Filter, Some("invalid")), ["filter +b"]);
+    assert_eq!(stream.acknowledge(Kind::Filter, None), ["filter +a"], "the replacement");
+    assert_eq!(stream.acknowledge(Kind::Filter, Some("invalid")), ["filter -a"]);
+    assert!(stream.acknowledge(Kind::Filter, None).is_empty());
+    assert_eq!(stream.session.rejections().map(|(_, name, _)| name).collect::<Vec<_>>(), ["a"]);
+}

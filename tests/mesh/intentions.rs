@@ -1,0 +1,92 @@
+//! Intentions with unusual names and patterns, and those that Envoy rejects.
+
+use serde_json::{Value, json};
+use tests::{eventually, http};
+
+use crate::{Mesh, TIMEOUT, set_entry};
+
+fn set_sources(mesh: &Mesh, sources: &[Value]) {
+    set_entry(&mesh.agent, &json!({"Kind": "service-intentions", "Name": "api", "Sources": sources}));
+}
+
+fn web_may(permissions: &[Value]) -> Value {
+    json!({"Name": "web", "Permissions": permissions})
+}
+
+fn deny(http: &Value) -> Value {
+    json!({"Action": "deny", "HTTP": http})
+}
+
+fn status(mesh: &Mesh, path: &str, headers: &[(&str, &str)]) -> u16 {
+    http::request(mesh.agent.address().port(9001), "GET", path, headers, b"").expect("a response").status
+}
+
+#[test]
+fn long_names_and_many_sources_are_enforced() {
+    let mesh = Mesh::start();
+    let names = ["inventory-sync-service", "a.b+(c", "größe/1", "eb", "web2", &"long-".repeat(50)].map(str::to_owned);
+    let names = names.into_iter().chain((0..1000).map(|number| format!("inventory-sync-service-{number}")));
+    let others: Vec<Value> = names.map(|name| json!({"Name": name, "Action": "allow"})).collect();
+    for (name, action, response) in [("WEB", "deny", "403"), ("web", "allow", "200 api /"), ("*", "deny", "403")] {
+        set_sources(&mesh, &[&others[..], &[json!({"Name": name, "Action": action})]].concat());
+        mesh.until("/", response);
+    }
+    assert_eq!(mesh.rejected(), json!([]));
+}
+
+#[test]
+fn large_patterns_and_many_permissions_are_enforced() {
+    let mesh = Mesh::start();
+    let uuid = "[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}";
+    let mut permissions = vec![
+        deny(&json!({"PathRegex": format!("/users/{uuid}/.{{1,200}}")})),
+        deny(&json!({"Header": [{"Name": "x-id", "Regex": format!(r"\pL+-{uuid}")}]})),
+    ];
+    for number in 0..1000 {
+        let action = ["allow", "deny"][number % 2];
+        permissions.push(json!({"Action": action, "HTTP": {"PathExact": format!("/{number}")}}));
+    }
+    set_sources(&mesh, &[web_may(&permissions)]);
+    let id = "8b1247ac-91fc-4d71-9c2c-3b1a4d1f8e01";
+    mesh.until(&format!("/users/{id}/keys"), "403");
+    assert_eq!(status(&mesh, "/", &[("x-id", &format!("user-{id}"))]), 403);
+    assert_eq!(["/users/1/keys", "/998", "/999"].map(|path| status(&mesh, path, &[])), [200, 200, 403]);
+    assert_eq!(mesh.rejected(), json!([]));
+}
+
+#[test]
+fn rejected_intentions_do_not_keep_allowing() {
+    let mesh = Mesh::start();
+    // RE2 repeats at most 1,000 times.
+    let invalid = deny(&json!({"PathRegex": "/a{1001}"}));
+    let other = json!({"Name": "other", "Permissions": [invalid]});
+    set_sources(&mesh, &[json!({"Name": "web", "Action": "deny"}), other.clone()]);
+    mesh.until("/", "403");
+    // Callers without patterns are not affected.
+    set_sources(&mesh, &[json!({"Name": "web", "Action": "allow"}), other]);
+    mesh.until("/", "200 api /");
+    set_sources(&mesh, &[web_may(&[deny(&json!({"PathPrefix": "/admin"})), invalid])]);
+    mesh.until("/admin", "403");
+    eventually("the agent shows the reason", TIMEOUT, || match mesh.rejected() {
+        rejected if rejected[0]["Type"] == "filter" => Ok(()),
+        rejected => Err(rejected.to_string()),
+    });
+    set_sources(&mesh, &[web_may(&[deny(&json!({"PathPrefix": "/admin"}))])]);
+    mesh.until("/", "200 api /");
+    // Envoy also rejects this name of a header.
+    set_sources(&mesh, &[web_may(&[deny(&json!({"Header": [{"Name": "a\nb", "Present": true}]}))])]);
+    mesh.until("/", "403");
+}
+
+#[test]
+fn unusual_headers_do_not_get_around_a_rule() {
+    let mesh = Mesh::start();
+    let role = deny(&json!({"Header": [{"Name": "x-role", "Contains": "admin", "IgnoreCase": true}]}));
+    let key = deny(&json!({"PathExact": "/keyed", "Header": [{"Name": "x-key", "Exact": "k", "Invert": true}]}));
+    set_sources(&mesh, &[web_may(&[role, key])]);
+    mesh.until("/keyed", "403");
+    assert_eq!(status(&mesh, "/keyed", &[("x-key", "k")]), 200);
+    assert_eq!(status(&mesh, "/", &[("X-Role", "ADMIN")]), 403);
+    assert_eq!(status(&mesh, "/", &[("x-role", "user"), ("x-role", "admin")]), 403);
+    assert_eq!(status(&mesh, "/", &[("x-role", "user")]), 200);
+}
