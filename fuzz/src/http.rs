@@ -30,7 +30,13 @@ struct World {
 static WORLD: LazyLock<World> = LazyLock::new(|| {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let agent = runtime.block_on(StandaloneAgent::start());
-    let freshness = Freshness { allows_stale: true, stale_ms_max: u64::MAX, uses_cache: false, cache_age_max: None };
+    let freshness = Freshness {
+        allows_stale: true,
+        stale_ms_max: u64::MAX,
+        uses_cache: false,
+        cache_age_max: None,
+        token_ttl: None,
+    };
     let recursors = Recursors::new(Vec::new(), Duration::from_secs(1));
     let dns = DnsServer::new(agent.state.backend.clone(), DnsSettings::default(), freshness, recursors, Arc::default());
     World { runtime, agent, dns }

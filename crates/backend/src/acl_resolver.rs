@@ -132,7 +132,11 @@ impl AclResolver {
         let cached = inner.cache.get(token);
         match cached {
             Some(cached) if cached.fetched_at.elapsed() < inner.settings.ttl => self.decide(&cached.permissions?),
-            Some(cached) if inner.settings.down_policy == DownPolicy::AsyncCache => {
+            // An entry that was not used for long must not serve one more request.
+            Some(cached)
+                if inner.settings.down_policy == DownPolicy::AsyncCache
+                    && cached.fetched_at.elapsed() < inner.settings.ttl * 2 =>
+            {
                 let (this, token) = (self.clone(), token.clone());
                 tokio::spawn(async move { this.fetch(&token).await });
                 self.decide(&cached.permissions?)
@@ -189,6 +193,8 @@ impl AclResolver {
         let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
         let action = Action::Read(options, Query::Acl(AclQuery::CallerPermissions));
         let request = Request { datacenter: String::new(), token: token.clone(), action };
+        // The age counts from the request, so that a late response does not outlive a revocation for longer.
+        let fetched_at = Instant::now();
         let permissions = match self.0.backend.call(request).await {
             Ok(Response::Read(_, Body::Rows(Answer::Acl(AclResponse::CallerPermissions(permissions))))) => {
                 Ok(permissions)
@@ -202,9 +208,7 @@ impl AclResolver {
             Err(error) if error.kind == ErrorKind::Denied => Err(not_found()),
             Err(error) => return Err(error),
         };
-        self.0
-            .cache
-            .insert(token.clone(), CachedPermissions { fetched_at: Instant::now(), permissions: permissions.clone() });
+        self.0.cache.insert(token.clone(), CachedPermissions { fetched_at, permissions: permissions.clone() });
         permissions
     }
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use backend::Backend;
 use backend::cache::{CachedBody, Key, ResponseCache};
 use backend::query_cache::{Execution, QueryCache};
+use backend::retry::is_refusal;
 use backend::tokens::Tokens;
 use dns::{Context, DnsSettings, Draft, Lookup, Plan, Question, RecordType, Rejected, Target, Transport, answer};
 use model::{CheckServiceNode, Node, NodeName, NodeService, QueryExecution};
@@ -35,6 +36,8 @@ pub struct Freshness {
     pub uses_cache: bool,
     /// Maximum age of cached results that could not be refreshed; unlimited if not set.
     pub cache_age_max: Option<Duration>,
+    /// Time after which a cached prepared query is executed again to check its token; `None` without ACLs.
+    pub token_ttl: Option<Duration>,
 }
 
 /// Caches of the DNS interface.
@@ -225,20 +228,25 @@ impl DnsServer {
 
     async fn executed(&self, datacenter: &str, wanted: ExecuteQuery) -> Result<Arc<QueryExecution>, Failure> {
         let (cache, token) = (&self.memory.query_cache, self.tokens.dns());
-        let Freshness { uses_cache, cache_age_max, .. } = self.freshness;
-        if uses_cache && let Some(execution) = cache.find(datacenter, &token, &wanted, cache_age_max) {
+        let Freshness { uses_cache, cache_age_max, token_ttl, .. } = self.freshness;
+        let cached = || uses_cache.then(|| cache.find(datacenter, &token, &wanted, cache_age_max, token_ttl)).flatten();
+        if let Some(execution) = cached() {
             return Ok(execution.found);
         }
         let at = Instant::now();
-        match self.query_servers(datacenter, Query::ExecuteQuery(wanted.clone())).await? {
-            (meta, Answer::Execution(found)) => {
+        match self.read(datacenter, Query::ExecuteQuery(wanted.clone())).await {
+            Err(error) => {
+                cache.failed(datacenter, &token, &wanted, !is_refusal(&error));
+                cached().map(|execution| execution.found).ok_or_else(|| failure(&error))
+            }
+            Ok((meta, Answer::Execution(found))) => {
                 let found = Arc::new(found);
                 if uses_cache {
                     cache.insert(datacenter, &token, &wanted, Execution { meta, found: Arc::clone(&found), at });
                 }
                 Ok(found)
             }
-            (_, other) => Err(unexpected(&other)),
+            Ok((_, other)) => Err(unexpected(&other)),
         }
     }
 
@@ -332,6 +340,10 @@ impl DnsServer {
     }
 
     async fn query_servers(&self, datacenter: &str, query: Query) -> Result<(ReadMeta, Answer), Failure> {
+        self.read(datacenter, query).await.map_err(|error| failure(&error))
+    }
+
+    async fn read(&self, datacenter: &str, query: Query) -> Result<(ReadMeta, Answer), RequestError> {
         let consistency = if self.freshness.allows_stale { Consistency::Stale } else { Consistency::Default };
         let options = ReadOptions {
             consistency,
@@ -346,12 +358,9 @@ impl DnsServer {
         };
         match tokio::time::timeout(LOOKUP_WAIT, self.backend.call(request)).await {
             Ok(Ok(Response::Read(meta, Body::Rows(answer)))) => Ok((meta, answer)),
-            Ok(Ok(other)) => Err(unexpected(&other)),
-            Ok(Err(error)) => Err(failure(&error)),
-            Err(_) => {
-                debug!("a DNS lookup took longer than {LOOKUP_WAIT:?}");
-                Err(Failure::Other)
-            }
+            Ok(Ok(other)) => Err(RequestError::new(ErrorKind::Failed, format!("unexpected response: {other:?}"))),
+            Ok(Err(error)) => Err(error),
+            Err(_) => Err(RequestError::new(ErrorKind::Unknown, format!("no response within {LOOKUP_WAIT:?}"))),
         }
     }
 

@@ -18,6 +18,7 @@ pub fn server_of(config: &Config, backend: Backend, tokens: Arc<Tokens>) -> DnsS
         stale_ms_max: u64::try_from(config.dns.max_stale.as_millis()).unwrap_or(u64::MAX),
         uses_cache: config.dns.use_cache,
         cache_age_max: Some(config.dns.cache_max_age).filter(|age| !age.is_zero()),
+        token_ttl: config.acl.enabled.then_some(config.acl.token_ttl),
     };
     let recursors = Recursors::new(config.recursors.clone(), config.dns.recursor_timeout)
         .in_random_order(config.dns.random_recursor);

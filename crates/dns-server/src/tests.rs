@@ -38,7 +38,13 @@ fn start_with_timeout(ip: IpAddr, recursors: Vec<SocketAddr>, timeout: Duration)
     let directory = Directory::new(pool.clone(), None);
     let backend = Backend::new(Arc::new(Router::new("dc1", pool, directory)));
     let settings = DnsSettings { has_recursors: !recursors.is_empty(), ..DnsSettings::default() };
-    let freshness = Freshness { allows_stale: true, stale_ms_max: u64::MAX, uses_cache: false, cache_age_max: None };
+    let freshness = Freshness {
+        allows_stale: true,
+        stale_ms_max: u64::MAX,
+        uses_cache: false,
+        cache_age_max: None,
+        token_ttl: None,
+    };
     let recursors = Recursors::new(recursors, timeout);
     let server =
         Arc::new(Current::from_pointee(DnsServer::new(backend, settings, freshness, recursors, Arc::default())));

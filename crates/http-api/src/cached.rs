@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use backend::cache::{CachedBody, CachedResult, Key};
 use backend::query_cache::Execution;
+use config::DownPolicy;
 use http::header::{AGE, CACHE_CONTROL, HeaderName, HeaderValue};
 use server::request::{Consistency, ExecuteQuery, Form, Page, Query, ReadMeta, ReadOptions};
 use tokio::time::Instant;
@@ -72,6 +73,10 @@ impl Call<'_> {
         let Some((held, is_hit)) = found else {
             return Ok(self.mark_uncached(self.catalog_read(options, query).await?));
         };
+        if !held.age().is_zero() && self.state.acl_resolver.settings().down_policy == DownPolicy::Deny {
+            // No server can report a revocation.
+            self.caller().await?;
+        }
         if control.takes(held.age()) {
             return reply(&held, wanted, is_hit);
         }
@@ -98,7 +103,15 @@ impl Call<'_> {
         }
         let max_age = control.max_age.filter(|age| !age.is_zero());
         let (datacenter, token) = (self.query.text("dc"), self.token());
-        Ok(self.state.query_cache.find(datacenter, &token, query, max_age))
+        let acls = self.state.acl_resolver.settings();
+        Ok(self.state.query_cache.find(datacenter, &token, query, max_age, acls.enabled.then_some(acls.ttl)))
+    }
+
+    /// Returns the cached result of a prepared query whose execution has failed, if the down policy permits that.
+    pub fn execution_after(&self, failure: &Failure, query: &ExecuteQuery) -> Result<Option<Execution>, Failure> {
+        let is_outage = failure.is_server_error() && self.state.acl_resolver.settings().down_policy != DownPolicy::Deny;
+        self.state.query_cache.failed(self.query.text("dc"), &self.token(), query, is_outage);
+        self.cached_execution(query)
     }
 
     /// Caches the result of a prepared query, if the client uses the cache.

@@ -43,7 +43,6 @@ pub async fn fire(call: &mut Call<'_>) -> Answer {
 /// `GET /v1/event/list`
 pub async fn list(call: &Call<'_>) -> Answer {
     let (min_index, wait_ms) = call.blocking()?;
-    let caller = call.caller().await?;
     let wait = match Duration::from_millis(wait_ms) {
         Duration::ZERO => WAIT_DEFAULT,
         wait => wait.min(WAIT_MAX),
@@ -51,16 +50,20 @@ pub async fn list(call: &Call<'_>) -> Answer {
     let deadline = tokio::time::Instant::now() + wait;
     let events = &call.state.agent.events;
     let mut changes = events.watch();
+    let mut is_late = false;
     loop {
         changes.mark_unchanged();
+        // The permissions may have changed during the wait.
+        let caller = call.caller().await?;
         let mut found = events.list(call.query.text("name"));
         found.retain(|event| caller.allows(Resource::Event, &event.name, Level::Read));
         let index = found.last().map_or(EMPTY_INDEX, |event| event.index());
         let is_known = min_index > 0 && index == min_index;
-        if !is_known || !matches!(tokio::time::timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
+        if !is_known || is_late {
             let rows: Vec<_> = found.iter().map(Arc::as_ref).map(event_json).collect();
             return Ok(Reply::json_of(&rows)?.with_index(index));
         }
+        is_late = !matches!(tokio::time::timeout_at(deadline, changes.changed()).await, Ok(Ok(())));
     }
 }
 

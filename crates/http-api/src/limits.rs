@@ -84,3 +84,6 @@ impl Default for Limits {
         }
     }
 }
+
+/// Interval at which the token of a log or metrics stream is checked again.
+pub const REAUTHORIZE_INTERVAL: Duration = Duration::from_secs(1);

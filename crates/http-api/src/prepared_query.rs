@@ -219,13 +219,22 @@ async fn execute(call: &Call<'_>, id_or_name: &str) -> Answer {
     let query_source = QuerySource { near, agent, ip };
     let id_or_name = id_or_name.to_owned();
     let wanted = ExecuteQuery { id_or_name, limit, connect, query_source, seed: rand::random() };
+    // The header contains the requested consistency mode.
+    let consistency = options.consistency;
+    let hit = |cached: Execution| {
+        let reply = WithQueryMeta::reply(&*cached.found, &ReadMeta { consistency, ..cached.meta })?;
+        Ok(mark_hit(reply, cached.at.elapsed()))
+    };
     if let Some(cached) = call.cached_execution(&wanted)? {
-        // The header contains the requested consistency mode.
-        let meta = ReadMeta { consistency: options.consistency, ..cached.meta };
-        return Ok(mark_hit(WithQueryMeta::reply(&*cached.found, &meta)?, cached.at.elapsed()));
+        return hit(cached);
     }
-    let query = Query::ExecuteQuery(wanted.clone());
-    let (meta, body) = call.read(options, query).await.map_err(Failure::with_read_headers_unless_missing)?;
+    let (meta, body) = match call.read(options, Query::ExecuteQuery(wanted.clone())).await {
+        Ok(read) => read,
+        Err(failure) => {
+            let cached = call.execution_after(&failure, &wanted)?;
+            return cached.map_or_else(|| Err(failure.with_read_headers_unless_missing()), hit);
+        }
+    };
     match body {
         Body::Rows(Rows::Execution(mut found)) => {
             if call.state.translate_wan_addresses && found.datacenter != call.state.datacenter {

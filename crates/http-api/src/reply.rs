@@ -196,6 +196,12 @@ impl Failure {
         &self.message
     }
 
+    /// Returns whether the status is 500 or higher.
+    #[must_use]
+    pub fn is_server_error(&self) -> bool {
+        self.status.is_server_error()
+    }
+
     /// Creates an error with status 405 and the allowed methods, such as `OPTIONS,GET`.
     #[must_use]
     pub fn method_not_allowed(method: &http::Method, allowed: HeaderValue) -> Self {

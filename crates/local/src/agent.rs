@@ -11,9 +11,12 @@ use backend::tokens::Tokens;
 use client::tls::TlsSettings;
 use futures::future::BoxFuture;
 use model::{CheckId, Node, NodeService, ServiceId, Status, Token};
+use server::acl::Caller;
+use server::acl::objects::WriteSet;
 use server::request::{Request, RequestError, Response};
 use tokio::sync::{Notify, watch};
 
+use super::author::{Author, LocalNode};
 use super::build::{BuiltCheck, Rules, build_service, build_service_as, build_service_checks, build_standalone_check};
 use super::error::LocalError;
 use super::expose::rerouted;
@@ -228,14 +231,11 @@ impl LocalAgent {
     pub async fn register_service(
         &self,
         spec: &ServiceSpec,
-        source: Source,
+        author: &Author,
         replace_checks: bool,
     ) -> Result<(), LocalError> {
         let service = build_service(spec)?;
         let checks = build_service_checks(&self.settings.node.node, &service, spec)?;
-        for check in &checks {
-            self.allow_script(&check.spec, source)?;
-        }
         let _alone = match spec.sidecar() {
             // Prevents two sidecars from choosing the same port.
             Some(_) => self.mutations.lock_all().await,
@@ -244,18 +244,42 @@ impl LocalAgent {
                 self.mutations.lock(names.chain([service.id.as_str()])).await
             }
         };
-        let sidecar = match spec.sidecar() {
-            Some(given) => Some(self.build_sidecar(given, &service, spec)?),
-            None => None,
-        };
-        let registration = Registration { service, checks, token: spec.token.clone(), source, is_sidecar: false };
-        self.put_service(registration, replace_checks).await?;
+        let sidecar = spec.sidecar().map(|given| self.build_sidecar(given, &service, spec)).transpose()?;
+        let source = author.source;
+        let mut all = vec![Registration { service, checks, token: spec.token.clone(), source, is_sidecar: false }];
         if let Some((sidecar, service, checks)) = sidecar {
-            let token = sidecar.token;
-            let registration = Registration { service, checks, token, source, is_sidecar: true };
+            all.push(Registration { service, checks, token: sidecar.token, source, is_sidecar: true });
+        }
+        self.admit(author, &all)?;
+        for registration in all {
             self.put_service(registration, replace_checks).await?;
         }
         Ok(())
+    }
+
+    /// Authorizes services with their checks, before any of them is registered.
+    fn admit(&self, author: &Author, all: &[Registration]) -> Result<(), LocalError> {
+        let added: Vec<&NodeService> = all.iter().map(|registration| &registration.service).collect();
+        for Registration { service, checks, is_sidecar, .. } in all {
+            let caller = if *is_sidecar { &author.sidecar } else { &author.caller };
+            self.authorize(caller, &added, |written, node| {
+                written.put_service(node, service);
+                checks.iter().for_each(|check| node.put_check(written, check));
+            })?;
+        }
+        let mut checks = all.iter().flat_map(|registration| &registration.checks);
+        checks.try_for_each(|check| self.allow_script(&check.spec, author.source))
+    }
+
+    /// Authorizes the objects that `collect` adds to a write set. The caller must hold the locks of their IDs.
+    pub(super) fn authorize(
+        &self,
+        caller: &Caller,
+        added: &[&NodeService],
+        collect: impl FnOnce(&mut WriteSet, &LocalNode<'_>),
+    ) -> Result<(), LocalError> {
+        let node = &self.settings.node.node;
+        self.with_registry(|registry| LocalNode { node, registry, added }.authorize(caller, collect))
     }
 
     /// Returns the sidecar of a service as a registration.
@@ -321,7 +345,7 @@ impl LocalAgent {
             }
         });
         for check in &checks {
-            self.start_check(&check.check.check_id, &check.spec, &token, now);
+            self.start_check(&check.check.check_id, &check.spec, &token, source, now);
         }
         self.notify();
         Ok(())
@@ -331,13 +355,17 @@ impl LocalAgent {
     ///
     /// # Errors
     /// If the ID is empty, or the removal cannot be stored.
-    pub async fn deregister_service(&self, id: &ServiceId) -> Result<bool, LocalError> {
+    pub async fn deregister_service(&self, id: &ServiceId, author: &Author) -> Result<bool, LocalError> {
         if id.is_empty() {
             return Err(LocalError::MissingServiceId);
         }
         let _alone = self.hold(id).await;
-        let was_there = self.remove_service(id).await?;
         let sidecar = sidecar::sidecar_id(id);
+        self.authorize(&author.caller, &[], |written, node| {
+            // A sidecar is a part of its service.
+            written.change_service(node, if node.registry.services().contains_key(id) { id } else { &sidecar });
+        })?;
+        let was_there = self.remove_service(id).await?;
         if self.with_registry(|registry| registry.services().get(&sidecar).is_some_and(|entry| entry.is_sidecar)) {
             self.remove_service(&sidecar).await?;
         }
@@ -393,11 +421,10 @@ impl LocalAgent {
     ///
     /// # Errors
     /// If the definition is rejected or cannot be stored. Nothing has changed then.
-    pub async fn register_check(&self, spec: &StandaloneCheckSpec, source: Source) -> Result<(), LocalError> {
-        let node = &self.settings.node.node;
+    pub async fn register_check(&self, spec: &StandaloneCheckSpec, author: &Author) -> Result<(), LocalError> {
+        let (node, source) = (&self.settings.node.node, author.source);
         // Report errors of the check itself before errors of its service.
         let id = build_standalone_check(node, spec, None)?.check.check_id;
-        self.allow_script(&spec.check, source)?;
         let _alone = self.mutations.lock([id.as_str(), spec.service_id.as_str()]).await;
         let service = self.with_registry(|registry| {
             self.has_capacity(registry, 0, 1)?;
@@ -409,6 +436,8 @@ impl LocalAgent {
             Ok::<_, LocalError>(Some((entry.service.clone(), entry.token.clone())))
         })?;
         let built = build_standalone_check(node, spec, service.as_ref().map(|(service, _)| &**service))?;
+        self.authorize(&author.caller, &[], |written, node| node.put_check(written, &built))?;
+        self.allow_script(&built.spec, source)?;
         let token = match service {
             Some((_, token)) if spec.token == Token::default() => token,
             _ => spec.token.clone(),
@@ -422,7 +451,7 @@ impl LocalAgent {
         let now = Instant::now();
         let (id, check_spec) = (built.check.check_id.clone(), built.spec.clone());
         self.with_registry_mut(|registry| registry.put_check(built, token.clone(), source, now));
-        self.start_check(&id, &check_spec, &token, now);
+        self.start_check(&id, &check_spec, &token, source, now);
         self.notify();
         Ok(())
     }
@@ -431,7 +460,7 @@ impl LocalAgent {
     ///
     /// # Errors
     /// If the ID is empty, or the removal cannot be stored.
-    pub async fn deregister_check(&self, id: &CheckId) -> Result<bool, LocalError> {
+    pub async fn deregister_check(&self, id: &CheckId, author: &Author) -> Result<bool, LocalError> {
         if id.is_empty() {
             return Err(LocalError::MissingCheckId);
         }
@@ -439,6 +468,7 @@ impl LocalAgent {
         if !self.with_registry(|registry| registry.checks().contains_key(id)) {
             return Ok(false);
         }
+        self.authorize(&author.caller, &[], |written, node| written.change_check(node, id))?;
         let gone = id.clone();
         self.on_disk(move |store| store.remove_check(&gone)).await?;
         self.runner.stop(id);
@@ -451,7 +481,9 @@ impl LocalAgent {
     ///
     /// # Errors
     /// If the status is invalid, the check is not a TTL check, or the result cannot be stored.
-    pub async fn update_ttl(&self, id: &CheckId, status: &str, text: &str) -> Result<(), LocalError> {
+    pub async fn update_ttl(&self, id: &CheckId, status: &str, text: &str, author: &Author) -> Result<(), LocalError> {
+        let alone = self.mutations.lock([id.as_str()]).await;
+        self.authorize(&author.caller, &[], |written, node| written.change_check(node, id))?;
         let status: Status = status.parse().map_err(|_| LocalError::InvalidUpdateStatus(status.to_owned()))?;
         let limit = self.with_registry(|registry| {
             let spec = registry.checks().get(id).and_then(|entry| entry.spec.as_ref());
@@ -461,20 +493,32 @@ impl LocalAgent {
         let text = output::truncate(text, limit);
         let ttl = self.runner.refresh_ttl(id, &text, Instant::now()).ok_or_else(|| LocalError::NotTtl(id.clone()))?;
         self.set_result(id, status, &text);
+        drop(alone);
         let state = StoredCheckState::new(id.clone(), status.to_string(), text, ttl, SystemTime::now());
         self.on_disk(move |store| store.put_state(&state)).await?;
         Ok(())
     }
 
-    pub(super) fn start_check(&self, id: &CheckId, spec: &CheckSpec, token: &Token, now: Instant) {
-        let token = if *token == Token::default() { self.agent_token() } else { token.clone() };
+    /// Starts a check. All checks start here, so no script runs that the settings forbid.
+    pub(super) fn start_check(&self, id: &CheckId, spec: &CheckSpec, token: &Token, source: Source, now: Instant) {
+        if let Err(error) = self.allow_script(spec, source) {
+            tracing::warn!(target: "agent::local", check = %id, %error, "cannot run a check");
+            return self.runner.stop(id);
+        }
+        // Clients of the API cannot read with the agent's token.
+        let token = match source {
+            _ if *token != Token::default() => token.clone(),
+            Source::Local => self.agent_token(),
+            Source::Remote => self.default_token(),
+        };
         self.runner.start(id, spec, &token, spec.output_max(self.settings.check_output_max_size), now);
     }
 
     /// Returns the action of a check, redirected through a proxy if one exposes the checks of its service.
     pub fn routed(&self, id: &CheckId, action: &Action) -> Option<Action> {
         let (routed, is_changed) = self.with_registry_mut(|registry| {
-            let service = registry.checks().get(id).map(|entry| entry.check.service_id.clone());
+            let service =
+                registry.checks().get(id).map(|it| (it.check.service_id.clone(), it.check.service_name.clone()));
             let exposed = service.and_then(|service| registry.exposed.route(&service, id, &self.settings.expose_ports));
             let port = exposed.map_or(0, |(_, port)| port);
             let routed = exposed.and_then(|(address, port)| rerouted(action, address, port));
@@ -517,7 +561,7 @@ impl LocalAgent {
             tokio::time::sleep(REAP_INTERVAL).await;
             for service in self.with_registry(|registry| registry.critical_for_too_long(Instant::now())) {
                 tracing::info!(target: "agent::agent", %service, "deregistering a service that stayed critical for too long");
-                if let Err(error) = self.deregister_service(&service).await {
+                if let Err(error) = self.deregister_service(&service, &Author::local()).await {
                     tracing::error!(target: "agent::agent", %service, %error, "failed to deregister a critical service");
                 }
             }
@@ -546,7 +590,7 @@ impl LocalAgent {
         self.mutations.lock_all().await
     }
 
-    pub(super) fn allow_script(&self, spec: &CheckSpec, source: Source) -> Result<(), LocalError> {
+    fn allow_script(&self, spec: &CheckSpec, source: Source) -> Result<(), LocalError> {
         let settings = &self.settings;
         match source {
             _ if !spec.is_script() || settings.script_checks => Ok(()),

@@ -1,6 +1,7 @@
 //! Errors of registrations and updates: their messages and HTTP status codes.
 
 use model::{CheckId, ServiceId};
+use server::request::{ErrorKind, RequestError};
 
 use super::probe::InvalidCheck;
 use super::store::StoreError;
@@ -82,6 +83,9 @@ pub enum LocalError {
     /// The maximum number of registrations is reached.
     #[error("this agent has {0} already, which is the most it takes; deregister some first")]
     Full(&'static str),
+    /// The caller may not change one of the affected objects.
+    #[error(transparent)]
+    Unauthorized(RequestError),
     /// The registration could not be stored on disk.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -103,6 +107,7 @@ impl LocalError {
             | Self::InvalidCheckStatus
             | Self::MissingCheckName
             | Self::InvalidUpdateStatus(_) => 400,
+            Self::Unauthorized(error) if error.kind == ErrorKind::Denied => 403,
             Self::UnknownService(_) => 404,
             Self::UnknownServiceOfCheck(_)
             | Self::RemoteScriptsDisabled
@@ -113,6 +118,7 @@ impl LocalError {
             | Self::NoSidecarPorts
             | Self::SidecarPortsUsed(_)
             | Self::Full(_)
+            | Self::Unauthorized(_)
             | Self::Store(_) => 500,
         }
     }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use model::{CheckId, NodeService, ServiceId};
+use model::{CheckId, NodeService, ServiceId, ServiceName};
 
 use super::probe::{Action, GrpcProbe, HttpProbe};
 
@@ -15,8 +15,9 @@ const ADDRESS_DEFAULT: &str = "127.0.0.1";
 /// Proxies that expose checks, and the assigned ports.
 #[derive(Debug, Default)]
 pub struct Exposed {
-    /// Proxy and its address, by the service behind it.
-    proxies: BTreeMap<ServiceId, (ServiceId, String)>,
+    /// Proxy and its address, by the ID and name of the instance behind it. Only the name was authorized if the proxy
+    /// was registered first.
+    proxies: BTreeMap<(ServiceId, ServiceName), (ServiceId, String)>,
     ports: BTreeMap<CheckId, u16>,
 }
 
@@ -28,7 +29,8 @@ impl Exposed {
         let behind = service.proxy.get("DestinationServiceID").and_then(|id| id.as_str()).unwrap_or_default();
         if expose.and_then(model::Json::as_bool) == Some(true) && !behind.is_empty() {
             let address = if service.address.is_empty() { ADDRESS_DEFAULT } else { &service.address };
-            self.proxies.insert(behind.into(), (service.id.clone(), address.to_owned()));
+            let name = service.mesh_destination().unwrap_or_default();
+            self.proxies.insert((behind.into(), name), (service.id.clone(), address.to_owned()));
         }
     }
 
@@ -44,7 +46,12 @@ impl Exposed {
 
     /// Returns the address to which a check of a service is redirected. Each check gets the lowest free port on first
     /// use. Returns `None` if no proxy exposes the check, or all ports are in use.
-    pub fn route(&mut self, service: &ServiceId, check: &CheckId, ports: &RangeInclusive<u16>) -> Option<(&str, u16)> {
+    pub fn route(
+        &mut self,
+        service: &(ServiceId, ServiceName),
+        check: &CheckId,
+        ports: &RangeInclusive<u16>,
+    ) -> Option<(&str, u16)> {
         let Some((_, address)) = self.proxies.get(service) else {
             self.ports.remove(check);
             return None;
@@ -89,21 +96,23 @@ mod tests {
         NodeService {
             id: id.into(),
             address: "10.0.0.9".to_owned(),
-            proxy: json!({"DestinationServiceID": behind, "Expose": {"Checks": exposes}}),
+            kind: model::CONNECT_PROXY.to_owned(),
+            proxy: json!({"DestinationServiceName": behind, "DestinationServiceID": behind, "Expose": {"Checks": exposes}}),
             ..NodeService::default()
         }
     }
 
     #[test]
     fn checks_behind_a_proxy_get_ports_while_it_exposes_them() {
-        let (mut exposed, ports, web) = (Exposed::default(), 21_500..=21_501, ServiceId::from("web"));
+        let (mut exposed, ports, web) = (Exposed::default(), 21_500..=21_501, ("web".into(), "web".into()));
         assert_eq!(exposed.route(&web, &"a".into(), &ports), None);
         exposed.put(&proxy("p", "web", true));
         assert_eq!(exposed.route(&web, &"a".into(), &ports), Some(("10.0.0.9", 21_500)));
         assert_eq!(exposed.route(&web, &"b".into(), &ports), Some(("10.0.0.9", 21_501)));
         assert_eq!(exposed.route(&web, &"a".into(), &ports), Some(("10.0.0.9", 21_500)), "it keeps its port");
         assert_eq!(exposed.route(&web, &"c".into(), &ports), None, "no port is left");
-        assert_eq!(exposed.route(&"db".into(), &"d".into(), &ports), None);
+        assert_eq!(exposed.route(&("db".into(), "db".into()), &"d".into(), &ports), None);
+        assert_eq!(exposed.route(&("web".into(), "db".into()), &"a".into(), &ports), None, "it is another service");
         exposed.remove_check(&"a".into());
         assert_eq!(exposed.route(&web, &"c".into(), &ports), Some(("10.0.0.9", 21_500)));
         exposed.put(&proxy("p", "web", false));

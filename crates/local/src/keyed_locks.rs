@@ -41,7 +41,8 @@ impl KeyedLocks {
 
 fn slot_of(name: &str) -> usize {
     let mut hasher = DefaultHasher::new();
-    name.hash(&mut hasher);
+    // The catalog ignores the case of IDs.
+    name.to_lowercase().hash(&mut hasher);
     usize::try_from(hasher.finish() % LOCKS as u64).unwrap_or_default()
 }
 

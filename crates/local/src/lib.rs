@@ -6,6 +6,7 @@
 
 mod agent;
 mod alias_check;
+mod author;
 mod build;
 mod check_runner;
 pub mod checks;
@@ -30,11 +31,12 @@ mod sync_tests;
 pub mod watch;
 
 pub use agent::{LocalAgent, LocalSettings, ServerCall};
+pub use author::Author;
 pub use error::{LocalError, multi_error};
 pub use identity::{IdentityError, load_node_id, node_id_of_host, node_id_of_name};
 pub use load::OpenError;
-pub use maintenance::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 pub use probe::{Action, Counts, GrpcProbe, H2Probe, HttpProbe, InvalidCheck, Probe, Timing};
 pub use registry::{CheckEntry, Registry, ServiceEntry, Source};
+pub use server::acl::objects::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 pub use spec::{CheckSpec, ConnectSpec, Nanos, ServiceSpec, StandaloneCheckSpec};
 pub use store::StoreError;

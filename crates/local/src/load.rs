@@ -10,6 +10,7 @@ use std::time::{Instant, SystemTime};
 use model::{HealthCheck, ServiceId, Status};
 
 use super::agent::{LocalAgent, LocalSettings, ServerCall};
+use super::author::Author;
 use super::build::BuiltCheck;
 use super::error::LocalError;
 use super::registry::{OutputDelay, Registry, Source};
@@ -85,11 +86,11 @@ impl LocalAgent {
             (services, checks)
         });
         for id in old_services.iter().filter(|id| !is_defined_service(id)) {
-            let gone = self.deregister_service(id).await;
+            let gone = self.deregister_service(id, &Author::local()).await;
             gone.map_err(|cause| OpenError::Service { name: id.to_string(), cause })?;
         }
         for check in old_checks.iter().filter(|check| check.service_id.is_empty() && !is_defined_check(check)) {
-            let gone = self.deregister_check(&check.check_id).await;
+            let gone = self.deregister_check(&check.check_id, &Author::local()).await;
             gone.map_err(|cause| OpenError::Check { name: check.name.clone(), cause })?;
         }
         self.define(services, checks).await
@@ -97,11 +98,11 @@ impl LocalAgent {
 
     async fn define(&self, services: &[ServiceSpec], checks: &[StandaloneCheckSpec]) -> Result<(), OpenError> {
         for spec in services {
-            let defined = self.register_service(spec, Source::Local, true).await;
+            let defined = self.register_service(spec, &Author::local(), true).await;
             defined.map_err(|cause| OpenError::Service { name: spec.name.to_string(), cause })?;
         }
         for spec in checks {
-            let defined = self.register_check(spec, Source::Local).await;
+            let defined = self.register_check(spec, &Author::local()).await;
             defined.map_err(|cause| OpenError::Check { name: spec.check.name.clone(), cause })?;
         }
         Ok(())
@@ -119,10 +120,7 @@ impl LocalAgent {
                 .collect()
         });
         for (id, spec, token, source) in restored {
-            match self.allow_script(&spec, source) {
-                Ok(()) => self.start_check(&id, &spec, &token, now),
-                Err(error) => tracing::warn!(target: "agent::local", check = %id, %error, "cannot run a stored check"),
-            }
+            self.start_check(&id, &spec, &token, source, now);
         }
     }
 }

@@ -4,28 +4,29 @@ use std::time::Instant;
 
 use model::{CheckId, HealthCheck, NodeService, ServiceId, Token};
 
-use super::LocalAgent;
 use super::error::LocalError;
 use super::registry::Source;
 use super::store::StoredCheck;
-
-/// ID of the check for node maintenance.
-pub const NODE_MAINTENANCE: &str = "_node_maintenance";
-/// Prefix of the check IDs for service maintenance, followed by the service ID.
-pub const SERVICE_MAINTENANCE_PREFIX: &str = "_service_maintenance:";
+use super::{Author, LocalAgent, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 
 impl LocalAgent {
     /// Enables or disables maintenance mode for the node.
     ///
     /// # Errors
     /// If the change cannot be stored.
-    pub async fn set_node_maintenance(&self, enable: bool, reason: &str, token: Token) -> Result<(), LocalError> {
+    pub async fn set_node_maintenance(
+        &self,
+        enable: bool,
+        reason: &str,
+        token: Token,
+        author: &Author,
+    ) -> Result<(), LocalError> {
         let id = CheckId::from(NODE_MAINTENANCE);
         if !enable {
-            return self.deregister_check(&id).await.map(|_| ());
+            return self.deregister_check(&id, author).await.map(|_| ());
         }
         let check = self.maintenance_check(id, "Node Maintenance Mode", None, "node", reason);
-        self.add_maintenance(check, token).await
+        self.add_maintenance(check, token, author).await
     }
 
     /// Enables or disables maintenance mode for a service.
@@ -38,15 +39,17 @@ impl LocalAgent {
         enable: bool,
         reason: &str,
         token: Token,
+        author: &Author,
     ) -> Result<(), LocalError> {
         let known = self.with_registry(|registry| registry.services().get(service).map(|entry| entry.service.clone()));
         let known = known.ok_or_else(|| LocalError::UnknownService(service.clone()))?;
         let id = CheckId::from(format!("{SERVICE_MAINTENANCE_PREFIX}{service}"));
         if !enable {
-            return self.deregister_check(&id).await.map(|_| ());
+            self.authorize(&author.caller, &[], |written, node| written.change_service(node, service))?;
+            return self.deregister_check(&id, author).await.map(|_| ());
         }
         let check = self.maintenance_check(id, "Service Maintenance Mode", Some(&known), "service", reason);
-        self.add_maintenance(check, token).await
+        self.add_maintenance(check, token, author).await
     }
 
     fn maintenance_check(
@@ -78,8 +81,9 @@ impl LocalAgent {
         }
     }
 
-    async fn add_maintenance(&self, check: HealthCheck, token: Token) -> Result<(), LocalError> {
+    async fn add_maintenance(&self, check: HealthCheck, token: Token, author: &Author) -> Result<(), LocalError> {
         let _alone = self.alone().await;
+        self.authorize(&author.caller, &[], |written, node| written.put_check(node, &check))?;
         if self.with_registry(|registry| registry.checks().contains_key(&check.check_id)) {
             return Ok(());
         }

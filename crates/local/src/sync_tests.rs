@@ -7,7 +7,8 @@ use std::time::Duration;
 use model::{Node, NodeServices, Registration, Token};
 use server::request::{Action, Answer, Body, ErrorKind, ReadMeta, Request, RequestError, Response, Write};
 
-use super::{LocalAgent, LocalSettings, ServiceSpec, Source, StandaloneCheckSpec, sync};
+use super::{LocalAgent, LocalSettings, ServiceSpec, StandaloneCheckSpec, sync};
+use crate::author::anyone;
 
 /// IDs of a node's registrations in the catalog.
 #[derive(Debug, Default)]
@@ -119,21 +120,21 @@ async fn registrations_and_removals_reach_the_catalog() {
     let catalog = Arc::default();
     let local = agent(&catalog, None).await;
     let web = service(r#"{"Name":"web","Check":{"TTL":"1m"}}"#);
-    local.register_service(&web, Source::Remote, false).await.expect("registered");
+    local.register_service(&web, &anyone(), false).await.expect("registered");
     until(&catalog, |c| c.services.contains("web") && c.checks.get("service:web").is_some_and(|s| s == "critical"))
         .await;
-    local.update_ttl(&"service:web".into(), "passing", "fine").await.expect("updated");
+    local.update_ttl(&"service:web".into(), "passing", "fine", &anyone()).await.expect("updated");
     until(&catalog, |c| c.checks.get("service:web").is_some_and(|status| status == "passing")).await;
-    assert!(local.deregister_service(&"web".into()).await.expect("removed"));
+    assert!(local.deregister_service(&"web".into(), &anyone()).await.expect("removed"));
     until(&catalog, |c| !c.services.contains("web") && !c.checks.contains_key("service:web")).await;
-    assert!(!local.deregister_service(&"web".into()).await.expect("nothing to remove"));
+    assert!(!local.deregister_service(&"web".into(), &anyone()).await.expect("nothing to remove"));
 }
 
 #[tokio::test]
 async fn registrations_are_synchronized_when_servers_return() {
     let catalog = Arc::new(Mutex::new(Catalog { unreachable: true, ..Catalog::default() }));
     let local = agent(&catalog, None).await;
-    local.register_service(&service(r#"{"Name":"web"}"#), Source::Remote, false).await.expect("registered");
+    local.register_service(&service(r#"{"Name":"web"}"#), &anyone(), false).await.expect("registered");
     catalog.lock().expect("not poisoned").unreachable = false;
     local.sync_now();
     until(&catalog, |c| c.services.contains("web")).await;
@@ -146,7 +147,7 @@ async fn a_rejected_service_does_not_block_the_others() {
     let local = agent(&catalog, None).await;
     for name in ["a", "b", "c"] {
         let spec = service(&format!(r#"{{"Name":"{name}"}}"#));
-        local.register_service(&spec, Source::Remote, false).await.expect("registered");
+        local.register_service(&spec, &anyone(), false).await.expect("registered");
     }
     catalog.lock().expect("not poisoned").unreachable = false;
     local.sync_now();
@@ -159,7 +160,7 @@ async fn an_expired_ttl_becomes_critical_in_the_catalog() {
     let catalog = Arc::default();
     let local = agent(&catalog, None).await;
     let spec = service(r#"{"Name":"web","Check":{"TTL":"50ms","Status":"passing"}}"#);
-    local.register_service(&spec, Source::Remote, false).await.expect("registered");
+    local.register_service(&spec, &anyone(), false).await.expect("registered");
     until(&catalog, |c| c.checks.get("service:web").is_some_and(|status| status == "critical")).await;
     let output = local.with_registry(|registry| registry.checks()["service:web"].check.output.clone());
     assert_eq!(output, "TTL expired");
@@ -172,9 +173,9 @@ async fn a_restarted_agent_restores_its_registrations() {
     {
         let local = agent(&catalog, Some(dir.path())).await;
         let spec = service(r#"{"Name":"web","Check":{"TTL":"1m"},"Checks":[{"CheckID":"other","TTL":"1m"}]}"#);
-        local.register_service(&spec, Source::Remote, false).await.expect("registered");
-        local.update_ttl(&"service:web:1".into(), "warning", "hot").await.expect("updated");
-        local.set_service_maintenance(&"web".into(), true, "", Token::default()).await.expect("set");
+        local.register_service(&spec, &anyone(), false).await.expect("registered");
+        local.update_ttl(&"service:web:1".into(), "warning", "hot", &anyone()).await.expect("updated");
+        local.set_service_maintenance(&"web".into(), true, "", Token::default(), &anyone()).await.expect("set");
     }
     let local = LocalAgent::open(settings(), Some(dir.path()), &[], &[], None).await.expect("opens");
     let states = local.with_registry(|registry| {
@@ -182,14 +183,14 @@ async fn a_restarted_agent_restores_its_registrations() {
         checks.map(|check| format!("{} {} {}", check.check_id, check.status, check.output)).collect::<Vec<_>>()
     });
     assert_eq!(states, ["_service_maintenance:web critical ", "other critical ", "service:web:1 warning hot"]);
-    local.update_ttl(&"other".into(), "passing", "").await.expect("a restored TTL check still is one");
+    local.update_ttl(&"other".into(), "passing", "", &anyone()).await.expect("a restored TTL check still is one");
 }
 
 #[tokio::test]
 async fn a_reload_replaces_definitions_and_keeps_registrations() {
     let file = |name: &str| vec![service(&format!(r#"{{"Name":"{name}"}}"#))];
     let local = LocalAgent::open(settings(), None, &file("one"), &[], None).await.expect("opens");
-    local.register_service(&service(r#"{"Name":"api"}"#), Source::Remote, false).await.expect("registered");
+    local.register_service(&service(r#"{"Name":"api"}"#), &anyone(), false).await.expect("registered");
     let check = StandaloneCheckSpec {
         check: serde_json::from_str(r#"{"Name":"alive","TTL":"1m"}"#).expect("a test's own JSON"),
         ..StandaloneCheckSpec::default()
@@ -210,7 +211,7 @@ async fn many_initial_registrations_need_few_writes() {
     let local = agent(&catalog, None).await;
     for at in 0..200 {
         let spec = service(&format!(r#"{{"Name":"s{at}","Check":{{"TTL":"1h"}}}}"#));
-        local.register_service(&spec, Source::Remote, false).await.expect("registered");
+        local.register_service(&spec, &anyone(), false).await.expect("registered");
     }
     catalog.lock().expect("not poisoned").unreachable = false;
     local.sync_now();
@@ -224,7 +225,7 @@ async fn servers_that_lost_their_state_get_everything_again() {
     let catalog: Arc<Mutex<Catalog>> = Arc::default();
     let local = agent(&catalog, None).await;
     let spec = service(r#"{"Name":"web","Check":{"TTL":"1h"}}"#);
-    local.register_service(&spec, Source::Remote, false).await.expect("registered");
+    local.register_service(&spec, &anyone(), false).await.expect("registered");
     until(&catalog, |c| c.checks.contains_key("service:web")).await;
     *catalog.lock().expect("not poisoned") = Catalog::default();
     local.sync_now();
@@ -236,14 +237,14 @@ async fn changes_during_a_partition_are_synchronized_afterwards() {
     let catalog: Arc<Mutex<Catalog>> = Arc::default();
     let local = agent(&catalog, None).await;
     let spec = service(r#"{"Name":"web","Check":{"TTL":"1h"}}"#);
-    local.register_service(&spec, Source::Remote, false).await.expect("registered");
-    local.register_service(&service(r#"{"Name":"gone"}"#), Source::Remote, false).await.expect("registered");
+    local.register_service(&spec, &anyone(), false).await.expect("registered");
+    local.register_service(&service(r#"{"Name":"gone"}"#), &anyone(), false).await.expect("registered");
     until(&catalog, |c| c.services.len() == 2).await;
     catalog.lock().expect("not poisoned").unreachable = true;
     for status in ["passing", "critical", "warning"] {
-        local.update_ttl(&"service:web".into(), status, "").await.expect("a TTL check");
+        local.update_ttl(&"service:web".into(), status, "", &anyone()).await.expect("a TTL check");
     }
-    local.deregister_service(&"gone".into()).await.expect("removed");
+    local.deregister_service(&"gone".into(), &anyone()).await.expect("removed");
     catalog.lock().expect("not poisoned").unreachable = false;
     local.sync_now();
     let is_current = |c: &Catalog| c.checks.get("service:web").is_some_and(|status| status == "warning");
@@ -270,9 +271,9 @@ async fn the_catalog_has_what_was_registered_once_it_is_awaited() {
         let (local, catalog) = (Arc::clone(&local), Arc::clone(&catalog));
         async move {
             let spec = service(&format!(r#"{{"Name":"{name}","Check":{{"TTL":"1h"}}}}"#));
-            local.register_service(&spec, Source::Remote, false).await.expect("registered");
+            local.register_service(&spec, &anyone(), false).await.expect("registered");
             assert_synced(&local, &catalog, |c| c.services.contains(&name)).await;
-            local.deregister_service(&name.as_str().into()).await.expect("removed");
+            local.deregister_service(&name.as_str().into(), &anyone()).await.expect("removed");
             assert_synced(&local, &catalog, |c| !c.services.contains(&name)).await;
         }
     };
@@ -285,7 +286,7 @@ async fn the_catalog_has_what_was_registered_once_it_is_awaited() {
 async fn registering_does_not_wait_long_for_servers_that_do_not_answer() {
     let catalog = Arc::new(Mutex::new(Catalog { unreachable: true, ..Catalog::default() }));
     let local = agent(&catalog, None).await;
-    local.register_service(&service(r#"{"Name":"web"}"#), Source::Remote, false).await.expect("registered");
+    local.register_service(&service(r#"{"Name":"web"}"#), &anyone(), false).await.expect("registered");
     tokio::time::timeout(Duration::from_secs(30), local.wait_for_sync()).await.expect("it gives up by itself");
     assert!(catalog.lock().expect("not poisoned").services.is_empty());
 }

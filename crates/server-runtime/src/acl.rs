@@ -2,10 +2,10 @@
 
 use backend::tokens::now;
 use model::{Json, Token};
-use server::acl::{self, AclWrite, Login, Subject, table};
+use server::acl::{self, AclWrite, Caller, Login, Subject, objects, table};
 use server::endpoint;
 use server::request::{Consistency, ErrorKind, RequestError, Response};
-use state::{AclCommand, Command, View};
+use state::{AclCommand, Command, Outcome, View};
 use uuid::Uuid;
 
 use crate::login::LoginResult;
@@ -13,10 +13,18 @@ use crate::server::{Attempt, Server};
 
 /// Validated request.
 enum Ready {
-    /// Proposes a command, if any, and returns the object.
-    Propose(Option<AclCommand>, Subject),
+    /// Proposes a command, if any, in its encoded form, and returns the object.
+    Propose(Option<(AclCommand, Vec<u8>)>, Subject),
     /// Returns the response without a proposal.
     Answer(Json),
+}
+
+impl Ready {
+    fn new(view: &View, caller: &Caller, command: Option<AclCommand>, subject: Subject) -> Result<Self, RequestError> {
+        let Some(command) = command else { return Ok(Self::Propose(None, subject)) };
+        let encoded = objects::encode_authorized(view, caller, &Command::Acl(command.clone()))?;
+        Ok(Self::Propose(Some((command, encoded)), subject))
+    }
 }
 
 fn encode(rendered: &Json) -> Result<Response, RequestError> {
@@ -42,8 +50,9 @@ impl Server {
             Ok(Ready::Answer(rendered)) => return Attempt::Done(encode(&rendered)),
             Err(error) => return Attempt::Done(Err(error)),
         };
-        if let Some(command) = command {
-            let outcome = match self.raft.propose(Command::Acl(command).encode().into()).await {
+        if let Some((_, encoded)) = command {
+            let outcome = match self.raft.propose(encoded.into()).await {
+                Ok(Outcome::Outdated) => return Attempt::Retry,
                 Ok(outcome) => outcome,
                 Err(propose_error) => return propose_error.into(),
             };
@@ -70,13 +79,14 @@ impl Server {
             let token = if matches!(write, AclWrite::Bootstrap { .. }) { &nobody } else { token };
             let caller = self.guard.caller(view, token, context.now)?;
             table::check_acl_write(&caller, write)?;
-            acl::write::prepare(view, &caller, write, context)
+            let (command, subject) = acl::write::prepare(view, &caller, write, context)?;
+            Ready::new(view, &caller, command, subject)
         };
-        let (command, subject) = prepare(&self.raft.reader().load())?;
-        if let Some(AclCommand::PutAuthMethod(method)) = &command {
+        let ready = prepare(&self.raft.reader().load())?;
+        if let Ready::Propose(Some((AclCommand::PutAuthMethod(method), _)), _) = &ready {
             self.logins.check(method).await?;
         }
-        Ok(Ready::Propose(command, subject))
+        Ok(ready)
     }
 
     /// Returns the effect of a change without applying it.
@@ -90,7 +100,7 @@ impl Server {
             return Err(RequestError::new(ErrorKind::BadRequest, "a dry run is not supported for this request"));
         }
         match self.prepare_acl_write(token, write, context).await? {
-            Ready::Propose(Some(command), _) => {
+            Ready::Propose(Some((command, _)), _) => {
                 let view = self.raft.reader().load();
                 acl::dry_run::effect(&view, self.guard.settings(), &command).map(Ready::Answer)
             }
@@ -116,7 +126,8 @@ impl Server {
             LoginResult::Identity(identity, meta) => {
                 let view = self.raft.reader().load();
                 let (command, subject) = acl::login::token(&view, &method, &identity, &meta, context)?;
-                Ok(Ready::Propose(command, subject))
+                // The auth method has authorized the login.
+                Ready::new(&view, &Caller::everything(), command, subject)
             }
         }
     }

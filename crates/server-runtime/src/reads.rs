@@ -109,7 +109,8 @@ impl Server {
             sleep(std::time::Duration::from_millis(options.wait_ms)).await;
         }
         let (reader, requester) = (self.raft.reader(), self.requester(token));
-        let reading = blocking::read(reader, &self.shared, requester, options, query, random, sleep).await?;
+        let options = self.with_limited_wait(token, options);
+        let reading = blocking::read(reader, &self.shared, requester, &options, query, random, sleep).await?;
         Ok(self.response(asked, reading, done))
     }
 

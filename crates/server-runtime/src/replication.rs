@@ -1,6 +1,7 @@
 //! Interaction with the primary datacenter: forwards changes of global data, resolves unknown tokens, and reports the
 //! replication status.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -12,6 +13,7 @@ use model::{ANONYMOUS_SECRET, Key, Replication, ReplicationProgress, Token};
 use rpc::limits;
 use rpc::message::Method;
 use server::acl::{AclQuery, AclResponse};
+use server::blocking;
 use server::replication::{self, Primary, ReplicatedKind};
 use server::request::{Action, Answer, Body, ErrorKind, Form, Query, ReadOptions, Request, RequestError, Response};
 use tokio::time::timeout;
@@ -147,18 +149,31 @@ impl Server {
         if is_local { Request { token: Token::default(), ..request } } else { request }
     }
 
+    /// Returns whether only the primary datacenter knows a token.
+    pub(super) fn is_remote_token(&self, token: &Token) -> bool {
+        let primary = self.replicator().primary.as_ref();
+        if !self.guard.settings().enabled || primary.is_none_or(|primary| primary.copies_tokens) {
+            return false;
+        }
+        let (view, secret) = (self.raft.reader().load(), or_anonymous(token));
+        view.server_secret() != Some(&secret) && view.acl_token_by_secret(&secret).is_none()
+    }
+
+    /// Returns the options of a blocking read, with a shorter wait for a token of the primary datacenter. Changes of
+    /// such a token do not wake the read.
+    pub(super) fn with_limited_wait<'a>(&self, token: &Token, options: &'a ReadOptions) -> Cow<'a, ReadOptions> {
+        let longest = self.replicator().token_ttl.max(Duration::from_secs(1));
+        if !self.is_remote_token(token) || blocking::wait_time(options.wait_ms, 0) <= longest {
+            return Cow::Borrowed(options);
+        }
+        Cow::Owned(ReadOptions { wait_ms: u64::try_from(longest.as_millis()).unwrap_or(u64::MAX), ..options.clone() })
+    }
+
     /// Resolves an unknown token in the primary datacenter and caches the result, if tokens are not replicated.
     pub(super) async fn resolve_in_primary(&self, token: &Token) {
-        let Some(primary) = self.replicator().primary.as_ref().filter(|primary| !primary.copies_tokens) else { return };
-        let secret = if token.secret().is_empty() { Token::new(ANONYMOUS_SECRET) } else { token.clone() };
-        let is_known = {
-            let view = self.raft.reader().load();
-            !self.guard.settings().enabled
-                || view.server_secret() == Some(&secret)
-                || view.acl_token_by_secret(&secret).is_some()
-                || self.guard.has_remote_token(&secret, now())
-        };
-        if is_known {
+        let Some(primary) = self.replicator().primary.as_ref() else { return };
+        let secret = or_anonymous(token);
+        if !self.is_remote_token(token) || self.guard.has_remote_token(&secret, now()) {
             return;
         }
         let action =
@@ -187,4 +202,8 @@ impl Server {
             copies: copies.states().into_iter().filter(is_wanted).collect(),
         }
     }
+}
+
+fn or_anonymous(token: &Token) -> Token {
+    if token.secret().is_empty() { Token::new(ANONYMOUS_SECRET) } else { token.clone() }
 }

@@ -10,7 +10,7 @@ use backend::tokens::now;
 use backend::transfer::{Piece, Pull, Push, Transfers};
 use backend::{Pending, RequestHandler};
 use bytes::Bytes;
-use model::{ServerId, SessionId, Token, TxnResponse};
+use model::{ServerId, SessionId, Token};
 use raft::leadership::Leadership;
 use raft::node::{ProposeError, RaftNode, pause};
 use rpc::connection::CallError;
@@ -24,11 +24,11 @@ use rpc::tls::AgentTls;
 use rpc::transfer::{PIECE_TIMEOUT, call_server, push_timeout};
 use serf::Pool;
 use server::Shared;
-use server::acl::{self, AclSettings, Caller, Guard, check, rows, table};
+use server::acl::{self, AclSettings, Caller, Guard, rows, table};
 use server::endpoint::{self, Prepared};
 use server::leader::coordinates::CoordinateBatch;
 use server::request::{Action, Cluster, Consistency, ErrorKind, Request, RequestError, Response, Write};
-use state::View;
+use state::{Outcome, View};
 use telemetry::traces::{Kind, Span};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -99,7 +99,8 @@ impl RequestHandler for Server {
     }
 
     fn caller(&self, token: &Token) -> Option<Caller> {
-        self.caller(token).ok()
+        // The copy of a token from the primary datacenter is only refreshed by a request.
+        self.caller(token).ok().filter(|_| !self.is_remote_token(token))
     }
 }
 
@@ -518,18 +519,17 @@ impl Server {
         if let Err(error) = self.authority.check_write(write) {
             return Attempt::Done(Err(error));
         }
+        // A new leader must know all tokens and revocations before it checks one.
+        if self.guard.settings().enabled
+            && !self.raft.is_ready_to_read(Consistency::Default)
+            && let Err(error) = Box::pin(self.raft.ready_to_read(Consistency::Default)).await
+        {
+            return error.into();
+        }
         let leading = self.sessions.leading(&self.datacenter);
         let prepare = |view: &View| {
             let caller = self.resolve(view, token)?;
-            table::check_write(view, &caller, write)?;
-            let refused = match write {
-                Write::Txn(operations) => check::txn(view, &caller, operations),
-                _ => TxnResponse::default(),
-            };
-            if !refused.errors.is_empty() {
-                return Ok((caller, Prepared::Answer(Response::Txn(refused))));
-            }
-            endpoint::prepare_write(view, write, &leading).map(|prepared| (caller, prepared))
+            endpoint::prepare_write(view, &caller, write, &leading).map(|prepared| (caller, prepared))
         };
         let prepared = prepare(&self.raft.reader().load());
         let (caller, command) = match prepared {
@@ -546,6 +546,7 @@ impl Server {
         let proposed = self.raft.propose(command.into()).await;
         metrics::written(write, started);
         match proposed {
+            Ok(Outcome::Outdated) => Attempt::Retry,
             Ok(outcome) => {
                 let mut finished = endpoint::finish_write(outcome);
                 if let Ok(Response::Txn(reply)) = &mut finished {

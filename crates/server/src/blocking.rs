@@ -2,7 +2,8 @@
 //! it times out. This module is independent of the async runtime: the caller provides the timer.
 //!
 //! A blocking query does not hold a view of the state. It only wakes when its data changes and then compares the index
-//! first. Equal queries share the evaluation and the encoded result.
+//! first. Equal queries share the evaluation and the encoded result. It also returns when the permissions of its token
+//! change, so that caches which follow it lose access at once.
 
 use std::future::Future;
 use std::pin::pin;
@@ -90,9 +91,15 @@ where
     if min_index == 0 {
         return read.answer(&reader.load());
     }
+    let (caller, permissions) = {
+        let view = reader.load();
+        let caller = requester.caller(&view, &read.query)?;
+        let permissions = view.permission_version(caller.accessor());
+        (caller, permissions)
+    };
     // Held while waiting, so that the cache does not evict the entry of this query.
     let _slot = match read.form {
-        Form::Json => Some(shared.slot(&read.key(&requester.caller(&reader.load(), &read.query)?))),
+        Form::Json => Some(shared.slot(&read.key(&caller))),
         Form::Rows => None,
     };
     let mut sleep = Some(sleep);
@@ -100,10 +107,14 @@ where
     loop {
         let watches = {
             let view = reader.load();
-            if view.index_of(source.as_source()) > min_index {
+            if view.index_of(source.as_source()) > min_index
+                || view.permission_version(caller.accessor()) != permissions
+            {
                 return read.answer(&view);
             }
-            view.watches(source.as_source())
+            let mut watches = view.watches(source.as_source());
+            watches.extend(view.permission_watches(caller.accessor()));
+            watches
         };
         if let Some(sleep) = sleep.take() {
             deadline.set(Some(sleep(wait_time(options.wait_ms, random))));

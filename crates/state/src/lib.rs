@@ -12,6 +12,7 @@
 
 mod acl_command;
 mod apply;
+mod authorization;
 mod command;
 mod consul;
 mod gateways;
@@ -30,8 +31,10 @@ mod store;
 mod tables;
 mod view;
 mod watch;
+mod write_set;
 
 pub use acl_command::AclCommand;
+pub use authorization::{Authorization, PermissionVersion};
 pub use command::{
     Command, CommandError, DeleteConfigEntry, DeleteIntention, DeletePeering, ImportServices, PutConfigEntry,
     PutMeshCa, PutPeering,
@@ -47,3 +50,4 @@ pub use store::{Reader, Retired, Store};
 pub use tables::Imported;
 pub use view::{HistoryError, View};
 pub use watch::{Watch, Watches};
+pub use write_set::{CONSUL_SERVICE, NODE_MAINTENANCE, NodeContents, Object, SERVICE_MAINTENANCE_PREFIX, WriteSet};

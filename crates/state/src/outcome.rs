@@ -22,6 +22,9 @@ pub enum Outcome {
     Txn(TxnResponse),
     /// The command has an unknown type that may be skipped.
     Skipped,
+    /// The [`crate::Authorization`] of the command no longer holds, and nothing was changed. The leader authorizes the
+    /// write again.
+    Outdated,
 }
 
 impl Outcome {

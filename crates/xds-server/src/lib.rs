@@ -83,6 +83,8 @@ impl Shared {
             let service = Arc::clone(&registry.services().get(&ServiceId::from(id)).ok_or_else(unknown)?.service);
             let instance = service.proxy["DestinationServiceID"].as_str().unwrap_or_default().to_owned();
             let checks = registry.checks().values();
+            let destination = service.mesh_destination();
+            let checks = checks.filter(|entry| destination.as_ref() == Some(&entry.check.service_name));
             let exposed = checks.filter(|entry| *entry.check.service_id == *instance && entry.check.exposed_port > 0);
             let paths = exposed.filter_map(|entry| exposed_path(entry.spec.as_ref()?, entry.check.exposed_port));
             Ok((service, paths.collect()))

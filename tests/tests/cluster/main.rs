@@ -19,6 +19,7 @@ mod mesh_gateways;
 mod new_addresses;
 mod node_proxy;
 mod peering;
+mod permissions;
 mod proxies;
 mod recovery;
 mod replication;

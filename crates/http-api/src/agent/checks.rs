@@ -1,7 +1,7 @@
 //! Checks of this agent: list, register, deregister, and update TTL checks.
 
 use filter::{Filter, JsonRow, Schema};
-use local::{Source, StandaloneCheckSpec};
+use local::StandaloneCheckSpec;
 use model::{CheckId, Json};
 use server::acl::rows::can_read;
 
@@ -63,8 +63,8 @@ pub async fn register_check(call: &mut Call<'_>) -> Answer {
     if spec.token.secret().is_empty() {
         spec.token = call.token();
     }
-    authorize::check_register(call, &spec).await?;
-    call.state.agent.local.register_check(&spec, Source::Remote).await?;
+    let author = authorize::author(call).await?;
+    call.state.agent.local.register_check(&spec, &author).await?;
     registered(call).await
 }
 
@@ -72,10 +72,8 @@ pub async fn register_check(call: &mut Call<'_>) -> Answer {
 pub async fn deregister_check(call: &Call<'_>) -> Answer {
     call.refuse_namespace()?;
     let id = CheckId::from(tail_text(call));
-    if !id.is_empty() {
-        authorize::check(call, &id).await?;
-    }
-    call.state.agent.local.deregister_check(&id).await?;
+    let author = authorize::of_check(call, &id).await?;
+    call.state.agent.local.deregister_check(&id, &author).await?;
     registered(call).await
 }
 
@@ -83,8 +81,8 @@ pub async fn deregister_check(call: &Call<'_>) -> Answer {
 pub async fn set_check(call: &Call<'_>, status: &'static str) -> Answer {
     call.refuse_namespace()?;
     let id = CheckId::from(tail_text(call));
-    authorize::check(call, &id).await?;
-    call.state.agent.local.update_ttl(&id, status, call.query.text("note")).await?;
+    let author = authorize::of_check(call, &id).await?;
+    call.state.agent.local.update_ttl(&id, status, call.query.text("note"), &author).await?;
     registered(call).await
 }
 
@@ -93,7 +91,7 @@ pub async fn update_check(call: &mut Call<'_>) -> Answer {
     call.refuse_namespace()?;
     let update: Update = call.take_json(&UPDATE).await?;
     let id = CheckId::from(tail_text(call));
-    authorize::check(call, &id).await?;
-    call.state.agent.local.update_ttl(&id, &update.status, &update.output).await?;
+    let author = authorize::of_check(call, &id).await?;
+    call.state.agent.local.update_ttl(&id, &update.status, &update.output, &author).await?;
     registered(call).await
 }

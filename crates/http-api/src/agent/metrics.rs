@@ -3,13 +3,15 @@
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use acl::{Level, Resource};
 use axum::body::Body;
-use futures::stream;
+use futures::{StreamExt as _, stream};
 use http::{HeaderName, HeaderValue, StatusCode};
 use serde_json::json;
 use telemetry::log;
 
 use crate::extract::Call;
+use crate::limits::REAUTHORIZE_INTERVAL;
 use crate::reply::{Answer, Failure, Reply};
 
 const REASON: HeaderName = HeaderName::from_static("x-consul-reason");
@@ -30,7 +32,7 @@ pub async fn metrics(call: &Call<'_>) -> Answer {
 }
 
 /// `GET /v1/agent/metrics/stream`: one JSON object per interval, until the client disconnects.
-pub async fn metrics_stream(_: &Call<'_>) -> Answer {
+pub async fn metrics_stream(call: &Call<'_>) -> Answer {
     let registry = telemetry::registry().ok_or_else(no_metrics)?;
     let intervals = stream::unfold((), move |()| async move {
         let into = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
@@ -40,7 +42,24 @@ pub async fn metrics_stream(_: &Call<'_>) -> Answer {
         let json = telemetry::json(registry, SystemTime::now());
         Some((Ok::<_, Infallible>(format!("{json}\n")), ()))
     });
-    Ok(Reply::stream(HeaderValue::from_static("application/json"), Body::from_stream(intervals)))
+    Ok(Reply::stream(
+        HeaderValue::from_static("application/json"),
+        Body::from_stream(intervals.take_until(revoked(call))),
+    ))
+}
+
+/// Waits until the token of a stream can no longer read this agent.
+fn revoked(call: &Call<'_>) -> impl Future<Output = ()> + use<> {
+    let (resolver, token) = (call.state.acl_resolver.clone(), call.token());
+    async move {
+        loop {
+            tokio::time::sleep(REAUTHORIZE_INTERVAL).await;
+            let caller = resolver.caller(&token).await;
+            if !caller.is_ok_and(|caller| caller.allows(Resource::Agent, &**resolver.node(), Level::Read)) {
+                return;
+            }
+        }
+    }
 }
 
 fn no_metrics() -> Failure {
@@ -67,7 +86,7 @@ pub async fn monitor(call: &Call<'_>) -> Answer {
         Some((Ok::<_, Infallible>(line), monitor))
     });
     let kind = HeaderValue::from_static("text/plain; charset=utf-8");
-    Ok(Reply::stream(kind, Body::from_stream(lines)))
+    Ok(Reply::stream(kind, Body::from_stream(lines.take_until(revoked(call)))))
 }
 
 /// `GET /v1/agent/log-level`

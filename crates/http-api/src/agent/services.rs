@@ -5,8 +5,9 @@ use std::time::Duration;
 use acl::{Level, Resource};
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, StatusCode};
-use local::{Registry, ServiceSpec, Source};
+use local::{Registry, ServiceSpec};
 use model::{HealthCheck, NodeService, ServiceId, Token};
+use server::acl::Caller;
 use tokio::time::Instant;
 
 use super::body_schemas::SERVICE;
@@ -55,11 +56,12 @@ pub async fn service(call: &Call<'_>) -> Answer {
         text => model::parse_duration(text).map_err(|_| Failure::bad_request("Invalid wait time"))?.min(WAIT_MAX),
     };
     let deadline = Instant::now() + wait;
-    let caller = call.caller().await?;
     let local = &call.state.agent.local;
     let mut changes = local.watch();
     loop {
         changes.borrow_and_update();
+        // The permissions may have changed during the wait.
+        let caller = call.caller().await?;
         let found = local.with_registry(|registry| {
             let entry = registry.services().get(id.as_str())?;
             let (view, hash) = ServiceView::new(&entry.service, &call.state.datacenter).with_hash(&entry.service);
@@ -87,9 +89,9 @@ pub async fn register_service(call: &mut Call<'_>) -> Answer {
     if spec.token == Token::default() {
         spec.token = call.token();
     }
-    authorize::service_register(call, &spec).await?;
+    let author = authorize::of_registration(call, &spec).await?;
     let replace = call.query.has("replace-existing-checks");
-    call.state.agent.local.register_service(&spec, Source::Remote, replace).await?;
+    call.state.agent.local.register_service(&spec, &author, replace).await?;
     registered(call).await
 }
 
@@ -97,10 +99,8 @@ pub async fn register_service(call: &mut Call<'_>) -> Answer {
 pub async fn deregister_service(call: &Call<'_>) -> Answer {
     call.refuse_namespace()?;
     let id = ServiceId::from(tail_text(call));
-    if !id.is_empty() {
-        authorize::service(call, &id).await?;
-    }
-    call.state.agent.local.deregister_service(&id).await?;
+    let author = authorize::of_service(call, &id).await?;
+    call.state.agent.local.deregister_service(&id, &author).await?;
     registered(call).await
 }
 
@@ -112,16 +112,17 @@ pub async fn service_maintenance(call: &Call<'_>) -> Answer {
         return Err(Failure::bad_request("Missing service ID"));
     }
     let enable = enable_of(call)?;
-    authorize::service(call, &id).await?;
+    let author = authorize::of_service(call, &id).await?;
     let local = &call.state.agent.local;
-    local.set_service_maintenance(&id, enable, call.query.text("reason"), call.token()).await?;
+    local.set_service_maintenance(&id, enable, call.query.text("reason"), call.token(), &author).await?;
     registered(call).await
 }
 
 /// `PUT /v1/agent/maintenance`
 pub async fn maintenance(call: &Call<'_>) -> Answer {
     let enable = enable_of(call)?;
-    call.state.agent.local.set_node_maintenance(enable, call.query.text("reason"), call.token()).await?;
+    let author = authorize::author(call).await?;
+    call.state.agent.local.set_node_maintenance(enable, call.query.text("reason"), call.token(), &author).await?;
     registered(call).await
 }
 
@@ -145,7 +146,7 @@ pub async fn service_health_by_id(call: &Call<'_>) -> Answer {
             return reasoned(body.with_status(StatusCode::NOT_FOUND), &reason);
         };
         caller.require(Resource::Service, &*entry.service.service, Level::Read)?;
-        let health = health_of(registry, &entry.service, &call.state.datacenter);
+        let health = health_of(registry, &caller, &entry.service, &call.state.datacenter);
         let status = health.aggregated_status;
         answer_health(call, status, Reply::json_of(&health)?)
     })
@@ -158,11 +159,12 @@ pub async fn service_health_by_name(call: &Call<'_>) -> Answer {
     if name.is_empty() {
         return Err(Failure::internal("Bad request: Missing service Name"));
     }
-    call.caller().await?.require(Resource::Service, &name, Level::Read)?;
+    let caller = call.caller().await?;
+    caller.require(Resource::Service, &name, Level::Read)?;
     call.state.agent.local.with_registry(|registry| {
         let named = registry.services().values().filter(|entry| *entry.service.service == *name);
         let all: Vec<HealthView<'_>> =
-            named.map(|entry| health_of(registry, &entry.service, &call.state.datacenter)).collect();
+            named.map(|entry| health_of(registry, &caller, &entry.service, &call.state.datacenter)).collect();
         if all.is_empty() {
             let reason = format!("ServiceName {name} Not Found");
             let body = if is_text(call) { plain_text(reason.clone()) } else { Reply::json_of(&all)? };
@@ -209,16 +211,24 @@ fn answer_health(call: &Call<'_>, status: &'static str, json: Reply) -> Answer {
     reasoned(reply.with_status(code), status)
 }
 
-/// Returns the health of an instance: its own checks, then those of the node.
-fn health_of<'a>(registry: &'a Registry, service: &'a NodeService, datacenter: &'a str) -> HealthView<'a> {
+/// Returns the health of an instance: its own checks, then those of the node. Hidden checks of the node only count for
+/// the status, so that load balancers still notice its maintenance.
+fn health_of<'a>(
+    registry: &'a Registry,
+    caller: &Caller,
+    service: &'a NodeService,
+    datacenter: &'a str,
+) -> HealthView<'a> {
     let of = |id: &str| -> Vec<&HealthCheck> {
         registry.checks().values().map(|entry| &*entry.check).filter(|check| *check.service_id == *id).collect()
     };
     let mut checks = of(&service.id);
     checks.extend(of(""));
+    let is_visible =
+        |check: &&HealthCheck| !check.service_id.is_empty() || caller.allows(Resource::Node, &*check.node, Level::Read);
     HealthView {
         aggregated_status: aggregate(checks.iter().copied()),
         service: Some(ServiceView::new(service, datacenter)),
-        checks: Some(checks.into_iter().map(check_of_health).collect()),
+        checks: Some(checks.into_iter().filter(is_visible).map(check_of_health).collect()),
     }
 }

@@ -111,6 +111,10 @@ pub async fn leaf(call: &mut Call<'_>) -> Answer {
     let (leaf_certificates, backend) = (&call.state.leaf_certificates, &call.state.backend);
     let deadline = Instant::now() + wait;
     let (leaf, is_hit) = leaf_certificates.get(backend, (&service, &[]), &token, options.min_index, deadline).await?;
+    if options.min_index > 0 {
+        // The permissions may have changed during the wait.
+        call.caller().await?.require(resource, &service, level)?;
+    }
     let name = HeaderName::from_static("x-cache");
     let reply = Reply::json(leaf.json).with_index(leaf.index);
     if !is_hit {

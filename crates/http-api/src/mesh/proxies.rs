@@ -20,6 +20,7 @@ pub async fn configuration(call: &mut Call<'_>) -> Answer {
         Failure::new(StatusCode::NOT_FOUND, text)
     };
     let (service, configuration) = call.state.proxies.configuration(&id).await.ok_or_else(unknown)?;
-    call.caller().await?.require(Resource::Service, &service, Level::Read)?;
+    // It contains data of other services, which was read with the proxy's token.
+    call.caller().await?.require(Resource::Service, &service, Level::Write)?;
     Reply::json_of(&configuration)
 }

@@ -1,6 +1,6 @@
 //! Resolution of tokens to permissions.
 //!
-//! Results are cached until the ACL state changes. Tokens with the same policies share an authorizer, whose number
+//! Results are cached for the index of the ACL tables that they were computed from. Tokens with the same policies share an authorizer, whose number
 //! separates the cached responses of different permissions.
 
 use std::collections::HashMap;
@@ -12,7 +12,7 @@ use model::{
     ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, AclLink, AclToken, NodeIdentity, ServiceIdentity, TemplatedPolicy, Timestamp,
     Token,
 };
-use state::{Source, Table, View, Watches};
+use state::{Source, Table, View};
 
 use super::remote_tokens::RemoteTokenCache;
 use super::{failed, not_bootstrapped, not_found, templates};
@@ -100,6 +100,18 @@ impl Caller {
         Ok(Self(Some(ResolvedToken { scope: Arc::new(scope), token })))
     }
 
+    /// Returns whether the caller has full access without any rules: ACLs are disabled, or it is a server.
+    #[must_use]
+    pub fn is_unrestricted(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Returns the accessor ID of the caller's token; empty if it has none.
+    #[must_use]
+    pub fn accessor(&self) -> &str {
+        self.token().map_or("", |token| &token.accessor_id)
+    }
+
     /// Returns whether the caller has a permission.
     #[must_use]
     pub fn allows(&self, resource: Resource, name: impl AsRef<[u8]>, level: Level) -> bool {
@@ -147,7 +159,7 @@ impl Caller {
     /// Returns the error for a missing permission, with Consul's text.
     #[must_use]
     pub fn lacks(&self, resource: Resource, name: impl AsRef<[u8]>, level: Level) -> RequestError {
-        let accessor = self.token().map_or("", |token| token.accessor_id.as_str());
+        let accessor = self.accessor();
         let token = match accessor {
             "" => "provided token".to_owned(),
             ANONYMOUS_ACCESSOR => "anonymous token".to_owned(),
@@ -200,15 +212,12 @@ impl Caller {
 
 #[derive(Default)]
 struct Cache {
-    watches: Option<Watches>,
+    /// Index of the ACL tables in the views that the entries were computed from. Other views cannot use them.
+    index: u64,
+    /// Number of results from the primary datacenter so far.
+    remote_updates: u64,
     by_secret: HashMap<Token, ResolvedToken>,
     by_policies: HashMap<String, Arc<Scope>>,
-}
-
-impl Cache {
-    fn is_fresh(&self) -> bool {
-        self.watches.as_ref().is_some_and(Watches::are_fresh)
-    }
 }
 
 /// Token resolver of a server.
@@ -245,14 +254,15 @@ impl Guard {
         if !self.settings.enabled {
             return Ok(Caller::everything());
         }
-        let cached = {
+        let index = view.index_of(Source::Tables(TABLES));
+        let (cached, remote_updates) = {
             let cache = self.cache.read().unwrap_or_else(PoisonError::into_inner);
-            if cache.is_fresh() { cache.by_secret.get(secret).cloned() } else { None }
+            (cache.by_secret.get(secret).filter(|_| cache.index == index).cloned(), cache.remote_updates)
         };
         let known = match cached {
             Some(known) => known,
             None if view.server_secret().is_some_and(|server| server == secret) => return Ok(Caller::everything()),
-            None => self.find(view, secret)?,
+            None => self.find(view, secret, index, remote_updates)?,
         };
         if known.token.as_ref().is_some_and(|token| token.is_expired(now)) {
             return Err(not_found());
@@ -271,6 +281,7 @@ impl Guard {
     pub fn insert_remote_token(&self, secret: &Token, token: Option<Arc<AclToken>>, until: Timestamp) {
         self.remote_tokens.insert(secret.clone(), token, until);
         let mut cache = self.cache.write().unwrap_or_else(PoisonError::into_inner);
+        cache.remote_updates += 1;
         cache.by_secret.remove(secret);
         if *secret == Token::new(ANONYMOUS_SECRET) {
             cache.by_secret.remove(&Token::default());
@@ -284,9 +295,14 @@ impl Guard {
         }
     }
 
-    fn find(&self, view: &View, secret: &Token) -> Result<ResolvedToken, RequestError> {
-        // The watches must be created before the state is read, so that later changes invalidate the result.
-        let watches = view.watches(Source::Tables(TABLES));
+    /// Resolves a token, and caches the result unless the ACL tables or the remote tokens have changed meanwhile.
+    fn find(
+        &self,
+        view: &View,
+        secret: &Token,
+        index: u64,
+        remote_updates: u64,
+    ) -> Result<ResolvedToken, RequestError> {
         let anonymous = Token::new(ANONYMOUS_SECRET);
         let is_anonymous = secret.secret().is_empty() || *secret == anonymous;
         let effective_secret = if is_anonymous { &anonymous } else { secret };
@@ -298,9 +314,8 @@ impl Guard {
         }
         let policies = Policies::of(view, token.as_deref(), &self.settings.datacenter);
         let mut cache = self.cache.write().unwrap_or_else(PoisonError::into_inner);
-        if !cache.is_fresh() {
-            *cache = Cache { watches: Some(watches), ..Cache::default() };
-        } else if cache.by_secret.len() >= CALLERS_MAX {
+        if cache.index < index || cache.by_secret.len() >= CALLERS_MAX {
+            cache.index = cache.index.max(index);
             cache.by_secret.clear();
             cache.by_policies.clear();
         }
@@ -310,7 +325,9 @@ impl Guard {
         };
         cache.by_policies.insert(policies.key, Arc::clone(&scope));
         let known = ResolvedToken { scope, token };
-        cache.by_secret.insert(secret.clone(), known.clone());
+        if (cache.index, cache.remote_updates) == (index, remote_updates) {
+            cache.by_secret.insert(secret.clone(), known.clone());
+        }
         Ok(known)
     }
 

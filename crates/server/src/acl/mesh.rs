@@ -5,9 +5,9 @@ use acl::Level::{self, Read, Write as Change};
 use acl::Resource::{Intention as IntentionRight, Mesh, Node, Operator, Service};
 use connect_ca::{Identity, SigningRequest};
 use model::{EntryKind, Intention, IntentionSide};
-use state::View;
 
 use super::guard::Caller;
+use super::objects::{WriteSet, authorize};
 use crate::mesh::{MeshQuery, MeshWrite};
 use crate::request::RequestError;
 
@@ -36,19 +36,21 @@ pub(super) fn check_query(caller: &Caller, query: &MeshQuery) -> Result<(), Requ
     }
 }
 
-/// Authorizes a change.
-pub(super) fn check_write(view: &View, caller: &Caller, write: &MeshWrite) -> Result<(), RequestError> {
+/// Authorizes the names in a change.
+pub(super) fn check_write(caller: &Caller, write: &MeshWrite) -> Result<(), RequestError> {
     match write {
-        MeshWrite::PutEntry { entry: given, .. } => entry(caller, given.kind, &given.name, Change),
+        MeshWrite::PutEntry { entry, .. } => {
+            // The errors of the validation reveal settings of the entry's targets.
+            let mut written = WriteSet::default();
+            written.put_config_entry(entry);
+            authorize(caller, &written)
+        }
         MeshWrite::DeleteEntry { kind, name, .. } => entry(caller, *kind, name, Change),
-        MeshWrite::CreateIntention(given) | MeshWrite::PutIntention(given) => {
+        MeshWrite::CreateIntention(given) | MeshWrite::PutIntention(given) | MeshWrite::UpdateIntention(given) => {
             caller.require(IntentionRight, &given.destination_name, Change)
         }
-        MeshWrite::UpdateIntention(given) => {
-            known_intention(view, caller, &given.id)?;
-            caller.require(IntentionRight, &given.destination_name, Change)
-        }
-        MeshWrite::DeleteIntention { id } => known_intention(view, caller, id),
+        // The destination depends on the state.
+        MeshWrite::DeleteIntention { .. } => Ok(()),
         MeshWrite::DeleteExactIntention { destination, .. } => caller.require(IntentionRight, destination, Change),
         MeshWrite::SetCa(_) => caller.require(Operator, "", Change),
         MeshWrite::AssignVirtualIps(_) => caller.require(Mesh, "", Change),
@@ -60,13 +62,6 @@ pub(super) fn check_signing(caller: &Caller, request: &str) -> Result<(), Reques
     match SigningRequest::read(request)?.identity() {
         Identity::Service { name, .. } => caller.require(Service, name, Change),
         Identity::Agent { name, .. } => caller.require(Node, name, Change),
-    }
-}
-
-fn known_intention(view: &View, caller: &Caller, id: &str) -> Result<(), RequestError> {
-    match view.intention(id) {
-        Some(known) => caller.require(IntentionRight, &known.destination_name, Change),
-        None => Ok(()),
     }
 }
 
@@ -88,7 +83,7 @@ pub(crate) fn can_read_service(caller: &Caller, name: &str) -> bool {
 
 /// Authorizes access to a config entry. Entries of a service require access to the service, and those of the mesh
 /// require access to the mesh, which operators have. Settings for all proxies are readable by everyone.
-fn entry(caller: &Caller, kind: EntryKind, name: &str, level: Level) -> Result<(), RequestError> {
+pub(super) fn entry(caller: &Caller, kind: EntryKind, name: &str, level: Level) -> Result<(), RequestError> {
     match kind {
         EntryKind::ProxyDefaults | EntryKind::Mesh | EntryKind::SamenessGroup if level == Read => Ok(()),
         EntryKind::IngressGateway | EntryKind::TerminatingGateway if level == Read => {

@@ -1,20 +1,22 @@
-//! ACL system: token resolution ([`Guard`]), permissions for requests (`table`) and results (`rows`), and queries and
-//! changes of ACL objects.
+//! ACL system: token resolution ([`Guard`]), permissions for requests (`table`), written objects (`objects`) and results
+//! (`rows`), and queries and changes of ACL objects.
 //!
 //! Tokens are resolved with the same view of the state as the request, so a policy change takes effect on a server
 //! immediately.
 
-pub mod check;
+pub(crate) mod check;
 pub mod dry_run;
 mod guard;
 mod links;
 pub mod login;
 pub(crate) mod mesh;
+pub mod objects;
 pub mod query;
 mod remote_tokens;
 pub mod rows;
 pub mod table;
 mod templates;
+pub(crate) mod visibility;
 pub mod write;
 
 pub use guard::{AclSettings, Caller, Guard};

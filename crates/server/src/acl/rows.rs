@@ -15,7 +15,7 @@ pub fn can_read(caller: &Caller, node: &str, service: &str) -> bool {
     caller.allows(Node, node, Read) && (service.is_empty() || caller.allows(Service, service, Read))
 }
 
-fn can_read_check(caller: &Caller, check: &HealthCheck) -> bool {
+pub(crate) fn can_read_check(caller: &Caller, check: &HealthCheck) -> bool {
     can_read(caller, &check.node, &check.service_name)
 }
 
@@ -63,7 +63,8 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Answer) {
     }
     match response {
         Answer::Kv(rows) => rows.retain(|entry| caller.allows(Key, &entry.key, Read)),
-        Answer::Keys(keys) => keys.retain(|key| caller.allows(Key, key, Read)),
+        // Filtered before the keys are cut at the separator.
+        Answer::Keys(_) => {}
         Answer::KvHistory(key, versions) => {
             if !caller.allows(Key, key, Read) {
                 versions.clear();
@@ -114,7 +115,7 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Answer) {
 
 /// Returns whether the caller can read imported services. Local rules do not apply to their names, so they are visible
 /// to callers with read access to all services and to services, which have write access to themselves.
-fn can_read_imports(caller: &Caller) -> bool {
+pub(crate) fn can_read_imports(caller: &Caller) -> bool {
     caller.allows_some(Service, Write) || caller.allows_all(Service, Read)
 }
 
@@ -140,7 +141,6 @@ pub fn retain_visible_results(caller: &Caller, response: &mut TxnResponse) {
         TxnResult::Kv(entry) => caller.allows(Key, &entry.key, Read),
         TxnResult::Node(node) => caller.allows(Node, &*node.node, Read),
         TxnResult::Service(service) => caller.allows(Service, &*service.service, Read),
-        TxnResult::Check(check) if check.service_name.is_empty() => caller.allows(Node, &*check.node, Read),
-        TxnResult::Check(check) => caller.allows(Service, &*check.service_name, Read),
+        TxnResult::Check(check) => can_read_check(caller, check),
     });
 }

@@ -11,7 +11,7 @@ use super::query::AclQuery;
 use super::{check, mesh};
 use crate::peering::PeeringRequest;
 use crate::request::acl::AclWrite;
-use crate::request::{Cluster, KeyOperation, Query, RequestError, UiQuery, Write};
+use crate::request::{Cluster, KeyOperation, Query, QueryChange, RequestError, UiQuery, Write};
 
 /// Authorizes a query.
 ///
@@ -100,28 +100,29 @@ fn check_acl_query(caller: &Caller, query: &AclQuery) -> Result<(), RequestError
     }
 }
 
-/// Authorizes a write, based on the current state.
-///
-/// # Errors
-/// Returns `Permission denied`, or an error if the request is invalid.
-pub fn check_write(view: &View, caller: &Caller, write: &Write) -> Result<(), RequestError> {
+/// Authorizes the names in a write, before it is validated. The objects that it affects are authorized afterwards (see
+/// `objects`).
+pub(crate) fn check_write(caller: &Caller, write: &Write) -> Result<(), RequestError> {
     match write {
-        Write::Register(registration) => check::register(view, caller, registration),
-        Write::RegisterAll(registrations) => {
-            registrations.iter().try_for_each(|registration| check::register(view, caller, registration))
-        }
-        Write::Deregister(deregistration) => check::deregister(view, caller, deregistration),
         Write::Kv(change) => check::kv(caller, change),
         Write::KvCopy(copy) => check::kv_copy(caller, copy),
         Write::SessionCreate(session) => caller.require(Session, &*session.node, Change),
-        Write::SessionDestroy(id) => check::session(view, caller, id),
-        // Authorized for each operation, with errors in the response. See `check::txn`.
-        Write::Txn(_) => Ok(()),
         Write::Coordinate(coordinate) => caller.require(Node, &*coordinate.node, Change),
-        Write::PreparedQuery(change) => check::prepared_query(view, caller, change),
+        Write::PreparedQuery(change) => match &**change {
+            QueryChange::Create(query) | QueryChange::Update(query)
+                if !query.name.is_empty() || query.is_template() =>
+            {
+                caller.require(acl::Resource::Query, &query.name, Change)
+            }
+            QueryChange::Create(_) | QueryChange::Update(_) | QueryChange::Delete { .. } => Ok(()),
+        },
         Write::Acl(write) => check_acl_write(caller, write),
         Write::Autopilot(_) => caller.require(Operator, "", Change),
-        Write::Mesh(write) => mesh::check_write(view, caller, write),
+        Write::Mesh(write) => mesh::check_write(caller, write),
+        // Authorized for each operation, with errors in the response.
+        Write::Txn(_) => Ok(()),
+        // The affected objects depend on the state.
+        Write::Register(_) | Write::RegisterAll(_) | Write::Deregister(_) | Write::SessionDestroy(_) => Ok(()),
     }
 }
 

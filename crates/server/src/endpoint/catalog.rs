@@ -11,24 +11,35 @@ use model::{
 use state::{Instance, View};
 
 use super::{failed, has_meta, has_tags};
+use crate::acl::Caller;
+use crate::acl::mesh::can_read_service;
+use crate::acl::rows::can_read;
 use crate::filter_rows::{NodeRow, NodeServiceRow, ServiceInstanceRow};
 use crate::near::Near;
 use crate::request::{Answer, RequestError};
 
-pub(super) fn nodes(view: &View, meta: &TextMap, near: &NodeName, filter: Option<&Filter>) -> Answer {
-    let with_meta = view.nodes().filter(|node| has_meta(node.meta.as_ref(), meta));
+pub(super) fn nodes(view: &View, caller: &Caller, meta: &TextMap, near: &str, filter: Option<&Filter>) -> Answer {
+    let visible = view.nodes().filter(|node| can_read(caller, &node.node, ""));
+    let with_meta = visible.filter(|node| has_meta(node.meta.as_ref(), meta));
     let wanted = with_meta.filter(|node| filter.is_none_or(|filter| filter.matches(&NodeRow(node))));
     let rows = wanted.map(Arc::clone).collect();
     Answer::Nodes(Near::new(view, near).sort(rows, |node| &node.node))
 }
 
-pub(super) fn services(view: &View, meta: &TextMap, filter: Option<&Filter>) -> Answer {
+/// Returns the names and tags of services. They need no permission for nodes, so a hidden node counts as one without
+/// any values.
+pub(super) fn services(view: &View, caller: &Caller, meta: &TextMap, filter: Option<&Filter>) -> Answer {
     let mut tags_by_name: BTreeMap<&ServiceName, BTreeSet<&String>> = BTreeMap::new();
+    let blank = Arc::default();
     let wanted = |instance: &&Arc<Instance>| {
-        has_meta(instance.node.meta.as_ref(), meta)
-            && filter.is_none_or(|filter| filter.matches(&ServiceInstanceRow(&flat(instance))))
+        if meta.is_empty() && filter.is_none() {
+            return true;
+        }
+        let node = if can_read(caller, &instance.node.node, "") { &instance.node } else { &blank };
+        let row = ServiceInstance { node: Arc::clone(node), service: Arc::clone(&instance.service) };
+        has_meta(node.meta.as_ref(), meta) && filter.is_none_or(|filter| filter.matches(&ServiceInstanceRow(&row)))
     };
-    for instance in view.instances().filter(wanted) {
+    for instance in view.instances().filter(|it| can_read_service(caller, &it.service.service)).filter(wanted) {
         tags_by_name.entry(&instance.service.service).or_default().extend(&instance.service.tags);
     }
     let plain = |tags: BTreeSet<&String>| tags.into_iter().cloned().collect();
@@ -53,20 +64,30 @@ pub(super) fn service_nodes<'a>(
     Answer::ServiceNodes(instances.filter(wanted).map(flat).collect())
 }
 
-fn node_with_services(view: &View, name: &NodeName, filter: Option<&Filter>) -> Option<NodeServices> {
+fn node_with_services<'a>(
+    view: &View,
+    name: &NodeName,
+    instances: impl Iterator<Item = &'a Arc<Instance>>,
+    filter: Option<&Filter>,
+) -> Option<NodeServices> {
     let node = Arc::clone(view.node(name)?);
     let wanted =
         |instance: &&Arc<Instance>| filter.is_none_or(|filter| filter.matches(&NodeServiceRow(&instance.service)));
     let by_id = |instance: &Arc<Instance>| (instance.service.id.to_string(), Arc::clone(&instance.service));
-    Some(NodeServices { node, services: view.instances_on(name).filter(wanted).map(by_id).collect() })
+    Some(NodeServices { node, services: instances.filter(wanted).map(by_id).collect() })
 }
 
-pub(super) fn node_services(view: &View, name: &NodeName, filter: Option<&Filter>) -> Answer {
-    Answer::NodeServices(node_with_services(view, name, filter))
+pub(super) fn node_services<'a>(
+    view: &View,
+    name: &NodeName,
+    instances: impl Iterator<Item = &'a Arc<Instance>>,
+    filter: Option<&Filter>,
+) -> Answer {
+    Answer::NodeServices(node_with_services(view, name, instances, filter))
 }
 
 pub(super) fn node_dump(view: &View, name: &NodeName) -> Answer {
-    let services = node_with_services(view, name, None);
+    let services = node_with_services(view, name, view.instances_on(name), None);
     Answer::NodeDump(services.map(|services| (services, view.checks_on(name).map(Arc::clone).collect())))
 }
 

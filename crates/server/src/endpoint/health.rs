@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use filter::Filter;
-use model::{HealthCheck, NodeName, ServiceName, TextMap};
+use model::{HealthCheck, TextMap};
 use state::{Instance, View};
 
 use super::{has_meta, has_tags, join_json};
 use crate::acl::Caller;
-use crate::acl::rows::can_read;
+use crate::acl::rows::can_read_check;
+use crate::acl::visibility::can_read_instance;
 use crate::filter_rows::{CheckRow, HealthRow};
 use crate::near::Near;
 use crate::request::Answer;
@@ -20,7 +21,6 @@ pub(super) struct InstanceSelection<'a> {
     pub(super) passing: bool,
     pub(super) meta: &'a TextMap,
     pub(super) filter: Option<&'a Filter>,
-    pub(super) caller: &'a Caller,
 }
 
 impl InstanceSelection<'_> {
@@ -42,46 +42,40 @@ pub(super) fn rows<'a>(instances: impl Iterator<Item = &'a Arc<Instance>>, wante
 /// changed instances are encoded.
 pub(super) fn render<'a>(
     instances: impl Iterator<Item = &'a Arc<Instance>>,
+    caller: &Caller,
     wanted: &InstanceSelection<'_>,
 ) -> (Bytes, bool) {
     let mut is_filtered = false;
     let is_seen = |instance: &&Arc<Instance>| {
-        let is_seen = can_read(wanted.caller, &instance.node.node, &instance.service.service);
+        let is_seen = can_read_instance(caller, instance);
         is_filtered |= !is_seen;
         is_seen
     };
-    let json = join_json(instances.filter(|it| wanted.wants(it)).filter(is_seen).map(|instance| instance.json()));
+    let json = join_json(instances.filter(is_seen).filter(|it| wanted.wants(it)).map(|instance| instance.json()));
     (json, is_filtered)
 }
 
 /// Selection and order of the checks.
 pub(super) struct Rows<'a> {
     pub(super) meta: &'a TextMap,
-    pub(super) near: &'a NodeName,
+    pub(super) near: &'a str,
+    pub(super) caller: &'a Caller,
     pub(super) filter: Option<&'a Filter>,
 }
 
 impl Rows<'_> {
-    fn collect<'a>(&self, view: &View, checks: impl Iterator<Item = &'a Arc<HealthCheck>>) -> Answer {
+    /// Returns the selected checks that the caller can read.
+    pub(super) fn collect<'a>(&self, view: &View, checks: impl Iterator<Item = &'a Arc<HealthCheck>>) -> Answer {
         let wanted = |check: &&Arc<HealthCheck>| {
             on_node_with(view, self.meta, check) && self.filter.is_none_or(|filter| filter.matches(&CheckRow(check)))
         };
-        let rows = checks.filter(wanted).map(Arc::clone).collect();
+        let rows = checks.filter(|check| can_read_check(self.caller, check)).filter(wanted).map(Arc::clone).collect();
         Answer::Checks(Near::new(view, self.near).sort(rows, |check| &check.node))
     }
 }
 
 fn on_node_with(view: &View, meta: &TextMap, check: &HealthCheck) -> bool {
     meta.is_empty() || view.node(&check.node).is_some_and(|node| has_meta(node.meta.as_ref(), meta))
-}
-
-pub(super) fn node_checks(view: &View, node: &NodeName, filter: Option<&Filter>) -> Answer {
-    let rows = Rows { meta: &TextMap::new(), near: &NodeName::default(), filter };
-    rows.collect(view, view.checks_on(node))
-}
-
-pub(super) fn service_checks(view: &View, service: &ServiceName, rows: &Rows<'_>) -> Answer {
-    rows.collect(view, view.checks_of(service))
 }
 
 pub(super) fn checks_in_state(view: &View, state: &str, rows: &Rows<'_>) -> Answer {

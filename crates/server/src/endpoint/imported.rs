@@ -8,7 +8,6 @@ use model::{HealthCheck, NodeServices, TextMap};
 use state::{Instance, Source, Table, View};
 
 use super::{catalog, has_meta, health};
-use crate::acl::Caller;
 use crate::filter_rows::{CheckRow, NodeRow, ServiceInstanceRow};
 use crate::request::{Answer, ErrorKind, Query, RequestError};
 
@@ -53,20 +52,18 @@ fn refused() -> RequestError {
 pub(super) fn rows(view: &View, peer: &str, query: &Query, filter: Option<&Filter>) -> Result<Answer, RequestError> {
     let plain = |service: &str| view.imported_service(peer, service).into_iter().flat_map(|found| &found.instances);
     let mesh = |service: &str| view.imported_service(peer, service).into_iter().flat_map(|found| &found.mesh_instances);
-    // Permissions apply to all imported services together.
-    let (caller, no_meta) = (&Caller::everything(), &TextMap::new());
+    let no_meta = &TextMap::new();
     Ok(match query {
         Query::ServiceNodes { service, tags, meta, .. } => catalog::service_nodes(plain(service), tags, meta, filter),
         Query::MeshNodes { service, meta, .. } => catalog::service_nodes(mesh(service), &[], meta, filter),
         Query::ServiceHealth { service, tags, passing, meta, .. } => {
-            health::rows(plain(service), &health::InstanceSelection { tags, passing: *passing, meta, filter, caller })
+            health::rows(plain(service), &health::InstanceSelection { tags, passing: *passing, meta, filter })
         }
-        Query::MeshHealth { service, passing, meta, .. } => health::rows(
-            mesh(service),
-            &health::InstanceSelection { tags: &[], passing: *passing, meta, filter, caller },
-        ),
+        Query::MeshHealth { service, passing, meta, .. } => {
+            health::rows(mesh(service), &health::InstanceSelection { tags: &[], passing: *passing, meta, filter })
+        }
         Query::AllHealth { tags, passing, meta } => {
-            let wanted = health::InstanceSelection { tags, passing: *passing, meta, filter, caller };
+            let wanted = health::InstanceSelection { tags, passing: *passing, meta, filter };
             health::rows(all(view, peer, meta), &wanted)
         }
         // Gateways are not exported.

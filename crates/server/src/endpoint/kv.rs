@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use acl::{Level, Resource};
 use model::{Key, KvChange, KvEntry, KvVerb, TimedKvEntry, format_duration};
 use state::View;
 
 use super::Leading;
 use super::failed;
 use super::session::check_id;
+use crate::acl::Caller;
 use crate::limits::{KEY_TTL_MAX, KEY_TTL_MIN};
 use crate::request::{Answer, ErrorKind, Query, RequestError};
 
@@ -20,11 +22,11 @@ pub(super) fn list(view: &View, prefix: &Key) -> Answer {
     Answer::Kv(view.kv_under(prefix).map(Arc::clone).collect())
 }
 
-/// Returns the keys under a prefix. Each key is truncated after the first separator that follows the prefix, and
+/// Returns the visible keys under a prefix. Each key is truncated after the first separator that follows the prefix, and
 /// duplicates are removed.
-pub(super) fn keys(view: &View, prefix: &Key, separator: &[u8]) -> Answer {
+pub(super) fn keys(view: &View, caller: &Caller, prefix: &Key, separator: &[u8]) -> Answer {
     let mut keys: Vec<Key> = Vec::new();
-    for entry in view.kv_under(prefix) {
+    for entry in view.kv_under(prefix).filter(|entry| caller.allows(Resource::Key, &entry.key, Level::Read)) {
         let key = &entry.key;
         let cut = find(&key[prefix.len()..], separator).map(|at| &key[..prefix.len() + at + separator.len()]);
         match cut {

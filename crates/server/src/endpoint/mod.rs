@@ -18,12 +18,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use filter::{Filter, Schema};
-use model::{EntryKind, KvCopy, TextMap, Timestamp, Token, to_json};
+use model::{KvCopy, TextMap, Timestamp, Token, to_json};
 use state::{Command, Outcome, Source, Table, View};
 
 pub use session::check_id as check_session_id;
 
-use crate::acl::{self, Caller};
+use crate::acl::{self, Caller, visibility};
 use crate::leader::lock_delays::LockClock;
 use crate::near::sorted;
 use crate::request::{Answer, ErrorKind, MeshQuery, Page, Query, RequestError, Response, UiQuery, Write};
@@ -200,7 +200,11 @@ fn evaluate_visible(
 ) -> Result<(Answer, bool), RequestError> {
     acl::table::check_query(caller, query)?;
     let mut response = rows(view, caller, query, filter, datacenter)?;
-    let is_filtered = caller.scope() != 0 && acl::rows::retain_visible(caller, query, &mut response);
+    if caller.is_unrestricted() {
+        return Ok((response, false));
+    }
+    let has_removed = acl::rows::retain_visible(caller, query, &mut response);
+    let is_filtered = visibility::hides_rows(view, caller, query, &response).unwrap_or(has_removed);
     Ok((response, is_filtered))
 }
 
@@ -211,43 +215,33 @@ fn rows(
     filter: Option<&Filter>,
     datacenter: &str,
 ) -> Result<Answer, RequestError> {
+    let origin = |near| visibility::origin(view, caller, near);
+    let instances = |near| sorted(view, origin(near), visibility::instances(view, caller, query));
     Ok(match query {
         Query::KvGet { key, .. } => kv::get(view, key),
         Query::KvList { prefix, .. } => kv::list(view, prefix),
-        Query::KvKeys { prefix, separator } => kv::keys(view, prefix, separator),
+        Query::KvKeys { prefix, separator } => kv::keys(view, caller, prefix, separator),
         Query::KvHistory { key } => kv_history::versions(view, key)?,
         Query::KvAt { key, index, is_recurse, .. } => kv_history::at(view, key, *index, *is_recurse)?,
-        Query::Nodes { meta, near } => catalog::nodes(view, meta, near, filter),
-        Query::Services { meta } => catalog::services(view, meta, filter),
-        Query::ServiceNodes { service, tags, meta, near } => {
-            let instances = sorted(view, near, view.instances_of(service));
-            catalog::service_nodes(instances, tags, meta, filter)
+        Query::Nodes { meta, near } => catalog::nodes(view, caller, meta, origin(near), filter),
+        Query::Services { meta } => catalog::services(view, caller, meta, filter),
+        Query::ServiceNodes { tags, meta, near, .. } => catalog::service_nodes(instances(near), tags, meta, filter),
+        Query::MeshNodes { meta, near, .. } => catalog::service_nodes(instances(near), &[], meta, filter),
+        Query::NodeServices { node } => catalog::node_services(view, node, instances(""), filter),
+        Query::ServiceHealth { tags, passing, meta, near, .. } => {
+            health::rows(instances(near), &health::InstanceSelection { tags, passing: *passing, meta, filter })
         }
-        Query::MeshNodes { service, meta, near } => {
-            let gateways = view.gateway_instances(EntryKind::TerminatingGateway, service);
-            let instances = sorted(view, near, view.mesh_instances_of(service).chain(gateways));
-            catalog::service_nodes(instances, &[], meta, filter)
+        Query::MeshHealth { passing, meta, near, .. } | Query::IngressHealth { passing, meta, near, .. } => {
+            health::rows(instances(near), &health::InstanceSelection { tags: &[], passing: *passing, meta, filter })
         }
-        Query::NodeServices { node } => catalog::node_services(view, node, filter),
-        Query::ServiceHealth { service, tags, passing, meta, near } => {
-            let instances = sorted(view, near, view.instances_of(service));
-            health::rows(instances, &health::InstanceSelection { tags, passing: *passing, meta, filter, caller })
+        Query::NodeChecks { node } => {
+            health::Rows { meta: &TextMap::new(), near: "", filter, caller }.collect(view, view.checks_on(node))
         }
-        Query::MeshHealth { service, passing, meta, near } => {
-            let gateways = view.gateway_instances(EntryKind::TerminatingGateway, service);
-            let instances = sorted(view, near, view.mesh_instances_of(service).chain(gateways));
-            health::rows(instances, &health::InstanceSelection { tags: &[], passing: *passing, meta, filter, caller })
-        }
-        Query::IngressHealth { service, passing, meta, near } => {
-            let instances = sorted(view, near, view.gateway_instances(EntryKind::IngressGateway, service));
-            health::rows(instances, &health::InstanceSelection { tags: &[], passing: *passing, meta, filter, caller })
-        }
-        Query::NodeChecks { node } => health::node_checks(view, node, filter),
         Query::ServiceChecks { service, meta, near } => {
-            health::service_checks(view, service, &health::Rows { meta, near, filter })
+            health::Rows { meta, near: origin(near), filter, caller }.collect(view, view.checks_of(service))
         }
         Query::ChecksInState { state, meta, near } => {
-            health::checks_in_state(view, state, &health::Rows { meta, near, filter })
+            health::checks_in_state(view, state, &health::Rows { meta, near: origin(near), filter, caller })
         }
         Query::NodeDump { node } => catalog::node_dump(view, node),
         Query::NodesByAddress { address } => catalog::nodes_by_address(view, address),
@@ -257,7 +251,7 @@ fn rows(
         Query::NodeSessions { node } => session::on_node(view, node),
         Query::KvSince { prefix, since } => Answer::KvSince(view.kv_since(prefix, *since)),
         Query::AllHealth { tags, passing, meta } => {
-            health::rows(view.instances(), &health::InstanceSelection { tags, passing: *passing, meta, filter, caller })
+            health::rows(instances(""), &health::InstanceSelection { tags, passing: *passing, meta, filter })
         }
         Query::Txn { operations } => match acl::check::txn_reads(caller, operations) {
             refused if refused.errors.is_empty() => txn::read_txn(view, operations),
@@ -271,8 +265,8 @@ fn rows(
         Query::PreparedQueries => prepared_query::list(view, caller),
         Query::PreparedQuery { id } => prepared_query::get(view, caller, id)?,
         Query::ExplainQuery { id_or_name } => prepared_query::explain(view, caller, id_or_name)?,
-        Query::ExecuteQuery(wanted) => prepared_query::execute(view, wanted, datacenter)?,
-        Query::ServeQuery(wanted) => prepared_query::serve(view, wanted, datacenter),
+        Query::ExecuteQuery(wanted) => prepared_query::execute(view, caller, wanted, datacenter)?,
+        Query::ServeQuery(wanted) => prepared_query::serve(view, caller, wanted, datacenter),
         Query::Changes(asked) => Answer::SourceChanges(replication::answer(view, caller, asked)?),
         Query::Peering(query) => Answer::Document(peering::evaluate(view, query)),
         Query::Imported { peer, query } => imported::rows(view, peer, query, filter)?,
@@ -293,7 +287,7 @@ pub fn evaluate_page(
 ) -> Result<(Answer, bool), RequestError> {
     let (mut response, is_filtered) = evaluate_visible(view, caller, query, filter, datacenter)?;
     if page.merges_config {
-        mesh::merge(view, &mut response);
+        mesh::merge(view, caller, &mut response);
     }
     Ok((if page.is_whole() { response } else { page::cut(response, query, page) }, is_filtered))
 }
@@ -311,8 +305,9 @@ pub(crate) fn render(
         && *page == Page::default()
     {
         acl::table::check_query(caller, query)?;
-        let wanted = health::InstanceSelection { tags, passing: *passing, meta, filter, caller };
-        let (json, is_filtered) = health::render(sorted(view, near, view.instances_of(service)), &wanted);
+        let wanted = health::InstanceSelection { tags, passing: *passing, meta, filter };
+        let instances = sorted(view, visibility::origin(view, caller, near), view.instances_of(service));
+        let (json, is_filtered) = health::render(instances, caller, &wanted);
         return Ok(QueryResult { is_filtered, ..QueryResult::json(true, json) });
     }
     let (response, is_filtered) = evaluate_page(view, caller, query, filter, page, datacenter)?;
@@ -396,11 +391,17 @@ pub enum Prepared {
     Answer(Response),
 }
 
-/// Validates a write and returns the command to propose.
+/// Authorizes and validates a write, and returns the command to propose.
 ///
 /// # Errors
-/// Returns an error if the write is invalid. Nothing is changed.
-pub fn prepare_write(view: &View, write: &Write, leading: &Leading<'_>) -> Result<Prepared, RequestError> {
+/// Returns an error if the caller lacks a permission or the write is invalid. Nothing is changed.
+pub fn prepare_write(
+    view: &View,
+    caller: &Caller,
+    write: &Write,
+    leading: &Leading<'_>,
+) -> Result<Prepared, RequestError> {
+    acl::table::check_write(caller, write)?;
     let datacenter = leading.datacenter;
     let command = match write {
         Write::Autopilot(change) => autopilot::prepare(change),
@@ -421,7 +422,7 @@ pub fn prepare_write(view: &View, write: &Write, leading: &Leading<'_>) -> Resul
         }
         Write::KvCopy(copy) => Command::KvCopy(KvCopy { time: leading.time.whole_milliseconds(), ..copy.clone() }),
         Write::Mesh(write) => mesh::prepare(view, write, leading.time)?,
-        Write::Txn(operations) => match txn::prepare(view, operations, leading) {
+        Write::Txn(operations) => match txn::prepare(view, caller, operations, leading) {
             Ok(operations) => Command::Txn(operations),
             Err(response) => return Ok(Prepared::Answer(Response::Txn(response))),
         },
@@ -433,7 +434,12 @@ pub fn prepare_write(view: &View, write: &Write, leading: &Leading<'_>) -> Resul
         }
         Write::PreparedQuery(change) => prepared_query::prepare(view, change)?,
     };
-    Ok(Prepared::Propose(command.encode()))
+    // A write that needs no permission changes nothing, and must not fill the log.
+    let may_be_empty = matches!(command, Command::RegisterAll(_) | Command::SessionDestroy { .. });
+    if may_be_empty && !caller.is_unrestricted() && view.write_set(&command).is_empty() {
+        return Ok(Prepared::Answer(Response::Written(true)));
+    }
+    acl::objects::encode_authorized(view, caller, &command).map(Prepared::Propose)
 }
 
 /// Returns the response to a write from the outcome of its command.
@@ -446,6 +452,7 @@ pub fn finish_write(outcome: Outcome) -> Result<Response, RequestError> {
         Outcome::Locked { token } => Ok(Response::Locked { fencing_token: token }),
         Outcome::Txn(response) => Ok(Response::Txn(response)),
         Outcome::Skipped => Ok(Response::Written(true)),
+        Outcome::Outdated => Err(failed("a concurrent write changed the permissions for this one; try again")),
         Outcome::Error(text) => Err(failed(text)),
         Outcome::Denied(text) => Err(RequestError::new(ErrorKind::Denied, text)),
     }

@@ -4,6 +4,7 @@ use model::{KvVerb, ObjectVerb, TxnError, TxnOp, TxnRead, TxnResponse};
 use state::View;
 
 use super::{Leading, catalog, kv};
+use crate::acl::{Caller, check, objects, rows};
 use crate::request::{Answer, RequestError};
 
 pub(super) fn read_txn(view: &View, operations: &[TxnRead]) -> Answer {
@@ -16,17 +17,41 @@ pub(super) fn read_txn(view: &View, operations: &[TxnRead]) -> Answer {
     Answer::Txn(if response.errors.is_empty() { view.read_txn(operations) } else { response })
 }
 
-/// Validates the operations and sets derived fields. The response contains the errors of all invalid operations.
-pub(super) fn prepare(view: &View, operations: &[TxnOp], leading: &Leading<'_>) -> Result<Vec<TxnOp>, TxnResponse> {
-    let mut prepared = Vec::with_capacity(operations.len());
+/// Authorizes and validates the operations and sets derived fields. Returns the response instead if there is nothing to
+/// propose, with the errors of all refused operations.
+pub(super) fn prepare(
+    view: &View,
+    caller: &Caller,
+    operations: &[TxnOp],
+    leading: &Leading<'_>,
+) -> Result<Vec<TxnOp>, TxnResponse> {
+    let (mut prepared, mut positions) = (Vec::with_capacity(operations.len()), Vec::new());
     let mut refused = TxnResponse::default();
     for (op_index, operation) in operations.iter().enumerate() {
-        match prepare_operation(view, operation.clone(), leading) {
-            Ok(operation) => prepared.push(operation),
+        match check::txn_keys(caller, operation).and_then(|()| prepare_operation(view, operation.clone(), leading)) {
+            Ok(operation) => {
+                prepared.push(operation);
+                positions.push(op_index);
+            }
             Err(error) => refused.errors.push(TxnError { op_index, what: error.message }),
         }
     }
-    if refused.errors.is_empty() { Ok(prepared) } else { Err(refused) }
+    if !caller.is_unrestricted() {
+        for (op_index, written) in positions.into_iter().zip(view.txn_write_sets(&prepared)) {
+            let denied = objects::authorize(caller, &written).err();
+            refused.errors.extend(denied.map(|error| TxnError { op_index, what: error.message }));
+        }
+        refused.errors.sort_by_key(|error| error.op_index);
+    }
+    if !refused.errors.is_empty() {
+        return Err(refused);
+    }
+    // Reads need no permission, so they must not fill the log.
+    let read = |operation: &TxnOp| if let TxnOp::Read(read) = operation { Some(read.clone()) } else { None };
+    let Some(reads) = prepared.iter().map(read).collect::<Option<Vec<_>>>() else { return Ok(prepared) };
+    let mut response = view.read_txn(&reads);
+    rows::retain_visible_results(caller, &mut response);
+    Err(response)
 }
 
 fn prepare_operation(view: &View, mut operation: TxnOp, leading: &Leading<'_>) -> Result<TxnOp, RequestError> {

@@ -181,7 +181,11 @@ impl<T: Serialize> Serialize for Row<'_, T> {
 
 fn nodes<'a>(view: &'a View, caller: &Caller, filter: Option<&Filter>) -> Vec<Dump<'a>> {
     let wanted = |node: &&std::sync::Arc<Node>| filter.is_none_or(|filter| filter.matches(&NodeRow(node)));
-    view.nodes().filter(wanted).filter_map(|node| dump(view, caller, node)).collect()
+    view.nodes()
+        .filter(|node| can_read(caller, &node.node, ""))
+        .filter(wanted)
+        .filter_map(|node| dump(view, caller, node))
+        .collect()
 }
 
 fn dump<'a>(view: &'a View, caller: &Caller, node: &'a Node) -> Option<Dump<'a>> {

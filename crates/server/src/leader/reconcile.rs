@@ -10,12 +10,10 @@ use model::{
     AgentMember, CheckId, Deregistration, HealthCheck, MemberStatus, Node, NodeId, NodeName, NodeService, ObjectVerb,
     Registration, SERF_CHECK_ID, SERF_CHECK_NAME, ServiceId, ServiceName, Status, TextMap, TxnOp,
 };
+pub use state::CONSUL_SERVICE;
 use state::View;
 
 use crate::request::Write;
-
-/// ID and name of the service that each server is an instance of.
-pub const CONSUL_SERVICE: &str = "consul";
 
 const ALIVE: &str = "Agent alive and reachable";
 const FAILED: &str = "Agent not live or unreachable";

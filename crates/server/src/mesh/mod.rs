@@ -166,6 +166,9 @@ pub(crate) fn prepare(view: &View, write: &MeshWrite, now: Timestamp) -> Result<
             graph::check_delete(view, *kind, name).map_err(failed)?;
             Command::DeleteConfigEntry(DeleteConfigEntry { kind: *kind, name: name.clone(), cas: *cas })
         }
+        MeshWrite::CreateIntention(intention) if view.intention(&intention.id).is_some() => {
+            return Err(failed(format!("an intention with the ID '{}' already exists", intention.id)));
+        }
         MeshWrite::CreateIntention(intention) => {
             Command::PutIntention(intentions::checked(view, intention, None).map_err(failed)?)
         }

@@ -9,6 +9,7 @@ mod original;
 mod ownership;
 mod steps;
 
+use ::acl::{Level, Resource};
 use model::Key;
 use state::{Source, Table, View};
 
@@ -64,19 +65,24 @@ impl ReplicatedKind {
         }
     }
 
-    /// Returns the objects deleted after an index.
-    fn gone(&self, view: &View, after: u64) -> Vec<DeletedNames> {
+    /// Returns the objects deleted after an index, as the names of those that remain. The caller must be able to read
+    /// all of them.
+    fn gone(&self, view: &View, caller: &Caller, after: u64) -> Result<Vec<DeletedNames>, RequestError> {
         let left = |under: Key| {
-            let left = original::under(view, self, &under).iter().map(ReplicatedObject::key).collect();
-            DeletedNames { under, left }
+            let left = original::under(view, self, &under);
+            let is_hidden_key = matches!(self, Self::Keys(_)) && !caller.allows(Resource::Key, &under, Level::Read);
+            if is_hidden_key || !left.iter().all(|row| row.is_seen_by(caller)) {
+                return Err(acl::denied());
+            }
+            Ok(DeletedNames { under, left: left.iter().map(ReplicatedObject::key).collect() })
         };
         match self {
             Self::Keys(prefix) => match view.kv_since(prefix, after) {
                 since if since.is_complete => since.deleted.into_iter().map(|(key, _)| left(key)).collect(),
-                _ => vec![left(prefix.clone())],
+                _ => Ok(vec![left(prefix.clone())?]),
             },
-            _ if view.index_of(self.source()) <= after => Vec::new(),
-            _ => vec![left(Key::default())],
+            _ if view.index_of(self.source()) <= after => Ok(Vec::new()),
+            _ => Ok(vec![left(Key::default())?]),
         }
     }
 }
@@ -101,7 +107,7 @@ pub(crate) fn answer(view: &View, caller: &Caller, asked: &Changes) -> Result<So
     // The list of remaining keys can be large, so it is only sent with the last part. For other kinds it is always
     // sent, because a new object may reuse the name of a deleted one.
     let gone = if is_all || !matches!(asked.of, ReplicatedKind::Keys(_)) {
-        asked.of.gone(view, after.deleted)
+        asked.of.gone(view, caller, after.deleted)?
     } else {
         Vec::new()
     };

@@ -1,17 +1,24 @@
 //! Tests of permissions: tokens and policies, and their effect on queries and writes.
 
+use std::future::pending;
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{Default as Policy, Level, Resource};
-use model::{AclLink, AclPolicy, AclToken, PreparedQuery, ServiceIdentity, ServiceQuery, Timestamp, Token};
+use model::{
+    AclLink, AclPolicy, AclRole, AclToken, Blob, KvVerb, PreparedQuery, ServiceIdentity, ServiceQuery, Timestamp, Token,
+};
 use serde_json::json;
 use server::acl::write::{finish, initialize, prepare, reap};
-use server::acl::{AclQuery, AclSettings, AclWrite, Caller, Context, Guard, Subject, table};
+use server::acl::{AclQuery, AclSettings, AclWrite, Caller, Context, Guard, Subject, objects, table};
 use server::blocking::{Requester, read};
+use server::endpoint::Prepared;
+use server::replication::{Changes, Progress, ReplicatedKind};
 use server::request::{Body, ErrorKind, ExecuteQuery, Form, Query, ReadOptions, RequestError, Write};
-use state::Command;
+use state::{Command, Outcome};
 
-use crate::common::{Fixture, at_once, block_on, get, health, list};
+use crate::common::{Fixture, at_once, block_on, get, health, kv, list, poll_once, waiting};
 
 const ROOT: &str = "11111111-0000-4000-8000-000000000001";
 const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
@@ -254,7 +261,7 @@ fn deregistering_a_missing_service_or_check_is_recognizable() {
     ];
     for (field, id, kind, is_not_registered) in cases {
         let write = Write::Deregister(serde_json::from_value(json!({"Node": "n1", field: id})).expect("valid"));
-        let error = table::check_write(&world.fixture.reader.load(), &caller, &write).expect_err("no permission");
+        let error = world.fixture.prepare(&caller, &write).expect_err("no permission");
         assert_eq!((error.kind, error.is_not_registered), (kind, is_not_registered), "{field} {id}");
     }
 }
@@ -265,4 +272,109 @@ fn a_login_is_denied_if_its_auth_method_was_deleted_before_the_commit() {
     let command = Command::Acl(state::AclCommand::PutToken(Box::new(token)));
     let outcome = state::Store::new().apply(1, &command.encode());
     assert_eq!(server::endpoint::finish_write(outcome).err(), Some(server::acl::not_found()));
+}
+
+const WRITE_KEYS: &str = r#"key_prefix "" { policy = "write" }"#;
+
+impl World {
+    fn accessor(&self, secret: &str) -> String {
+        self.caller(secret, NOW).expect("known").accessor().to_owned()
+    }
+
+    fn proposal(&self, secret: &str, write: &Write) -> Vec<u8> {
+        match self.fixture.prepare(&self.caller(secret, NOW).expect("known"), write) {
+            Ok(Prepared::Propose(command)) => command,
+            other => panic!("not proposed: {other:?}"),
+        }
+    }
+
+    /// Creates a token whose policy is linked through a role. Returns its secret and each way to revoke its access.
+    fn revocable(&mut self) -> (String, [AclWrite; 5]) {
+        let policy = AclPolicy { name: "p".to_owned(), rules: WRITE_KEYS.to_owned(), ..AclPolicy::default() };
+        let Ok(Subject::Policy(policy_id)) = self.change(ROOT, &AclWrite::Policy(policy.clone())) else { panic!() };
+        let link = |name: &str| vec![AclLink { id: String::new(), name: name.to_owned() }];
+        let role = AclRole { name: "r".to_owned(), policies: link("p"), ..AclRole::default() };
+        let Ok(Subject::Role(role_id)) = self.change(ROOT, &AclWrite::Role(role.clone())) else { panic!() };
+        let secret = "33333333-0000-4000-8000-000000000001";
+        let token = AclToken { secret_id: Token::new(secret), roles: link("r"), ..AclToken::default() };
+        self.change(ROOT, &AclWrite::CreateToken { token, ttl: 0 }).expect("a token");
+        let revocations = [
+            AclWrite::DeleteToken { accessor: self.accessor(secret) },
+            AclWrite::DeletePolicy { id: policy_id.clone() },
+            AclWrite::DeleteRole { id: role_id.clone() },
+            AclWrite::Policy(AclPolicy { id: policy_id, rules: String::new(), ..policy }),
+            AclWrite::Role(AclRole { id: role_id, policies: Vec::new(), ..role }),
+        ];
+        (secret.to_owned(), revocations)
+    }
+}
+
+#[test]
+fn a_result_from_an_older_view_does_not_enter_the_cache() {
+    let mut world = World::new();
+    let secret = world.token_with("writer", WRITE_KEYS, 0);
+    let (older, accessor) = (world.fixture.reader.view(), world.accessor(&secret));
+    world.change(ROOT, &AclWrite::DeleteToken { accessor }).expect("deleted");
+    world.caller(ROOT, NOW).expect("fills the cache from the newer view");
+    world.guard.caller(&older, &Token::new(&secret), NOW).expect("a request that began before the deletion");
+    assert_eq!(world.caller(&secret, NOW).expect_err("deleted").message, "ACL not found");
+}
+
+#[test]
+fn a_write_is_not_applied_after_its_revocation() {
+    for way in 0..5 {
+        let mut world = World::new();
+        let (secret, revocations) = world.revocable();
+        let command = world.proposal(&secret, &kv(KvVerb::Delete, "secret", Blob::default(), 0));
+        let other = world.proposal(&secret, &kv(KvVerb::Delete, "web/a", Blob::default(), 0));
+        world.token_with("unrelated", "", 0);
+        assert_eq!(world.fixture.apply(&other), Outcome::Bool(true), "other tokens have no effect");
+        world.change(ROOT, &revocations[way]).expect("revoked");
+        assert_eq!(world.fixture.apply(&command), Outcome::Outdated, "{:?}", revocations[way]);
+        assert!(world.fixture.reader.load().kv(&"secret".into()).is_some());
+    }
+}
+
+#[test]
+fn a_blocking_query_returns_when_its_token_loses_access() {
+    for way in 0..5 {
+        let mut world = World::new();
+        let (secret, revocations) = world.revocable();
+        let (guard, token) = (Guard::new(world.guard.settings().clone()), Token::new(secret));
+        let (reader, shared) = (world.fixture.reader.clone(), Arc::clone(&world.fixture.shared));
+        let (requester, options) = (Requester { guard: &guard, token: &token, now: || NOW }, waiting(1000, Form::Rows));
+        let mut reading = pin!(read(&reader, &shared, requester, &options, get("secret"), 0, |_| pending::<()>()));
+        world.token_with("unrelated", "", 0);
+        assert!(poll_once(&mut reading).is_none(), "it waits");
+        world.token_with("unrelated-too", "", 0);
+        assert!(poll_once(&mut reading).is_none(), "other tokens have no effect");
+        world.change(ROOT, &revocations[way]).expect("revoked");
+        let error = poll_once(&mut reading).expect("it returns").expect_err("no access");
+        assert_eq!(error.kind, ErrorKind::Denied, "{:?}", revocations[way]);
+    }
+}
+
+#[test]
+fn an_update_does_not_undo_a_concurrent_deletion() {
+    let mut world = World::new();
+    let secret = world.token_with("writer", WRITE_KEYS, 0);
+    let token = world.caller(&secret, NOW).expect("known").token().map(|token| AclToken::clone(token)).expect("stored");
+    let (accessor, root) = (token.accessor_id.clone(), world.caller(ROOT, NOW).expect("known"));
+    let update = Command::Acl(state::AclCommand::PutToken(Box::new(token)));
+    let update = objects::encode_authorized(&world.fixture.reader.load(), &root, &update).expect("permitted");
+    world.change(ROOT, &AclWrite::DeleteToken { accessor }).expect("deleted");
+    assert_eq!(world.fixture.apply(&update), Outcome::Outdated);
+    assert!(world.caller(&secret, NOW).is_err());
+}
+
+#[test]
+fn replication_does_not_reveal_the_names_of_hidden_objects() {
+    let world = World::new();
+    let (view, caller) = (world.fixture.reader.load(), world.caller("", NOW).expect("the anonymous token"));
+    for of in [ReplicatedKind::Policies, ReplicatedKind::Tokens] {
+        let after = Progress { written: view.index(), deleted: 0 };
+        let query = Query::Changes(Changes { of, after, bytes_max: 1 << 20 });
+        let error = server::endpoint::evaluate(&view, &caller, &query, None, "dc1").expect_err("hidden");
+        assert_eq!(error.kind, ErrorKind::Denied);
+    }
 }

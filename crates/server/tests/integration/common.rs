@@ -15,7 +15,7 @@ use server::endpoint::{self, Leading, Prepared, finish_write, prepare_write};
 use server::leader::lock_delays::LockClock;
 use server::limits::SESSION_TTL_MIN;
 use server::request::{Answer, Body, Form, Query, ReadOptions, RequestError, Response, Write};
-use state::{Reader, Store};
+use state::{Outcome, Reader, Store};
 
 /// Returns a requester without access control.
 pub fn requester() -> Requester<'static> {
@@ -86,7 +86,7 @@ impl Fixture {
         }
     }
 
-    pub fn answer(&mut self, write: &Write) -> Result<Response, RequestError> {
+    pub fn prepare(&self, caller: &Caller, write: &Write) -> Result<Prepared, RequestError> {
         let leading = Leading {
             datacenter: "dc1",
             session_ttl_min: SESSION_TTL_MIN,
@@ -94,15 +94,22 @@ impl Fixture {
             now: self.now,
             time: self.time,
         };
-        let command = match prepare_write(&self.reader.load(), write, &leading)? {
-            Prepared::Propose(command) => command,
-            Prepared::Answer(response) => return Ok(response),
-        };
+        prepare_write(&self.reader.load(), caller, write, &leading)
+    }
+
+    pub fn answer(&mut self, write: &Write) -> Result<Response, RequestError> {
+        match self.prepare(&Caller::everything(), write)? {
+            Prepared::Propose(command) => finish_write(self.apply(&command)),
+            Prepared::Answer(response) => Ok(response),
+        }
+    }
+
+    pub fn apply(&mut self, command: &[u8]) -> Outcome {
         self.index += 1;
-        let outcome = self.store.apply(self.index, &command);
+        let outcome = self.store.apply(self.index, command);
         self.store.publish();
         self.locks.observe(self.now, &self.reader.load());
-        finish_write(outcome)
+        outcome
     }
 
     pub fn put(&mut self, key: &str, value: &str) -> bool {

@@ -9,6 +9,8 @@ mod expiry;
 mod failure_limiter;
 mod leader;
 mod peering;
+mod permitted_reads;
+mod permitted_writes;
 mod reads;
 mod replication;
 mod sessions;

@@ -12,8 +12,10 @@ mod txn;
 
 use model::{Intention, Timestamp};
 
-pub(crate) use txn::read_all;
+pub(crate) use catalog::apply_register;
+pub(crate) use txn::{apply_operation, is_deletion, read_all, registration_of};
 
+use crate::authorization::Authorization;
 use crate::command::{Command, CommandError, DeleteIntention};
 use crate::outcome::Outcome;
 use crate::tables::Draft;
@@ -25,7 +27,11 @@ pub(crate) fn apply(draft: &mut Draft, index: u64, bytes: &[u8]) -> Outcome {
     match Command::decode(bytes) {
         Ok(command) => {
             draft.set_time(Timestamp::default());
-            apply_command(draft, index, command)
+            match Authorization::decode(bytes) {
+                Some(Err(error)) => Outcome::Error(format!("the authorization cannot be decoded: {error}")),
+                Some(Ok(authorization)) if !authorization.holds(&draft.tables, &command) => Outcome::Outdated,
+                Some(Ok(_)) | None => apply_command(draft, index, command),
+            }
         }
         Err(CommandError::Ignorable(_)) => Outcome::Skipped,
         Err(error) => Outcome::Error(error.to_string()),
@@ -34,7 +40,7 @@ pub(crate) fn apply(draft: &mut Draft, index: u64, bytes: &[u8]) -> Outcome {
 
 fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
     match command {
-        Command::Register(registration) => Outcome::from_result(catalog::apply_register(draft, index, registration)),
+        Command::Register(registration) => Outcome::from_result(apply_register(draft, index, registration)),
         Command::Deregister(deregistration) => {
             catalog::apply_deregister(draft, index, &deregistration);
             Outcome::Bool(true)
@@ -44,7 +50,7 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
             // The registrations are independent of each other. The response contains the first error.
             let mut result = Ok(true);
             for registration in registrations {
-                result = result.and(catalog::apply_register(draft, index, registration));
+                result = result.and(apply_register(draft, index, registration));
             }
             Outcome::from_result(result)
         }

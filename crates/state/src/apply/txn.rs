@@ -54,7 +54,7 @@ fn run(draft: &mut Draft, index: u64, operations: Vec<TxnOp>) -> TxnResponse {
     response
 }
 
-fn apply_operation(draft: &mut Draft, index: u64, operation: TxnOp) -> Results {
+pub(crate) fn apply_operation(draft: &mut Draft, index: u64, operation: TxnOp) -> Results {
     match operation {
         TxnOp::Read(it) => read_txn(&draft.tables, &it),
         TxnOp::Kv(change) => change_key(draft, index, change),
@@ -70,7 +70,7 @@ fn change_key(draft: &mut Draft, index: u64, change: KvChange) -> Results {
         return Err("failed session lookup: index error: UUID must be 36 characters".to_owned());
     }
     match apply_kv(draft, index, change) {
-        Outcome::Bool(false) => Err(refusal(verb, &key)),
+        Outcome::Bool(false) | Outcome::Outdated => Err(refusal(verb, &key)),
         Outcome::Error(what) | Outcome::Denied(what) => Err(what),
         Outcome::Bool(true) | Outcome::Locked { .. } | Outcome::Txn(_) | Outcome::Skipped => Ok(match verb {
             KvVerb::Set | KvVerb::Cas | KvVerb::Lock | KvVerb::Unlock => without_value(&draft.tables, &key),
@@ -101,7 +101,17 @@ fn change_node(draft: &mut Draft, index: u64, verb: ObjectVerb, node: &Node) -> 
         draft.delete_node(index, &node.node);
         return Ok(Vec::new());
     }
-    let registration = Registration {
+    let registration = registration_of(node);
+    let plan = draft.tables.plan_node(&registration)?;
+    if let NodePlan::Put { renamed_from } = &plan {
+        draft.put_node(index, &registration, renamed_from.as_ref());
+    }
+    Ok(draft.tables.node(&node.node).map(|node| TxnResult::Node(Arc::clone(node))).into_iter().collect())
+}
+
+/// Returns the registration that writes a node.
+pub(crate) fn registration_of(node: &Node) -> Registration {
+    Registration {
         id: node.id.clone(),
         node: node.node.clone(),
         address: node.address.clone(),
@@ -110,12 +120,7 @@ fn change_node(draft: &mut Draft, index: u64, verb: ObjectVerb, node: &Node) -> 
         node_meta: node.meta.clone(),
         locality: node.locality.clone(),
         ..Registration::default()
-    };
-    let plan = draft.tables.plan_node(&registration)?;
-    if let NodePlan::Put { renamed_from } = &plan {
-        draft.put_node(index, &registration, renamed_from.as_ref());
     }
-    Ok(draft.tables.node(&node.node).map(|node| TxnResult::Node(Arc::clone(node))).into_iter().collect())
 }
 
 fn change_service(draft: &mut Draft, index: u64, verb: ObjectVerb, node: &NodeName, service: NodeService) -> Results {
@@ -162,7 +167,7 @@ fn change_check(draft: &mut Draft, index: u64, verb: ObjectVerb, check: HealthCh
     Ok(draft.tables.check(&node, &id).map(|check| TxnResult::Check(Arc::clone(check))).into_iter().collect())
 }
 
-fn is_deletion(verb: ObjectVerb) -> bool {
+pub(crate) fn is_deletion(verb: ObjectVerb) -> bool {
     matches!(verb, ObjectVerb::Delete | ObjectVerb::DeleteCas)
 }
 

@@ -2,13 +2,44 @@
 
 use std::sync::Arc;
 
-use model::{AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, Token};
+use model::{AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, Token, TxnOp};
 
 use super::View;
 use crate::key::key;
 use crate::tables::BOOTSTRAP;
+use crate::{Authorization, Command, PermissionVersion, Watches, WriteSet};
 
 impl View {
+    /// Returns the objects that a command would affect in this state.
+    #[must_use]
+    pub fn write_set(&self, command: &Command) -> WriteSet {
+        WriteSet::of(&self.tables, command)
+    }
+
+    /// Like [`Self::write_set`], for each operation of a transaction.
+    #[must_use]
+    pub fn txn_write_sets(&self, operations: &[TxnOp]) -> Vec<WriteSet> {
+        WriteSet::of_txn(&self.tables, operations)
+    }
+
+    /// Returns the record that a token, as it is in this view, may write these objects.
+    #[must_use]
+    pub fn authorization(&self, accessor: &str, objects: WriteSet) -> Authorization {
+        Authorization { accessor: accessor.to_owned(), version: self.permission_version(accessor), objects }
+    }
+
+    /// Returns the version of a token with its roles and policies. It is constant for tokens that are not stored here.
+    #[must_use]
+    pub fn permission_version(&self, accessor: &str) -> PermissionVersion {
+        self.tables.permission_version(accessor)
+    }
+
+    /// Returns watches that fire when [`Self::permission_version`] may have changed.
+    #[must_use]
+    pub fn permission_watches(&self, accessor: &str) -> Watches {
+        self.tables.permission_watches(accessor)
+    }
+
     /// Returns the token with this accessor ID.
     #[must_use]
     pub fn acl_token(&self, accessor: &str) -> Option<&Arc<AclToken>> {

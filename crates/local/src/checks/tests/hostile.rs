@@ -7,6 +7,7 @@ use nix::unistd::Pid;
 
 use super::super::{docker, grpc, h2ping, os_service, within};
 use super::*;
+use crate::author::anyone;
 use crate::{GrpcProbe, H2Probe};
 
 const SHORT: Duration = Duration::from_millis(300);
@@ -121,7 +122,7 @@ async fn hundreds_of_hanging_targets_do_not_delay_a_healthy_one() {
     let register = async |name: &str, url: String| {
         let spec = format!(r#"{{"Name":"{name}","Check":{{"HTTP":"{url}","Interval":"1s","Timeout":"60s"}}}}"#);
         let spec: ServiceSpec = serde_json::from_str(&spec).expect("a test's own JSON");
-        local.register_service(&spec, Source::Remote, false).await.expect("registered");
+        local.register_service(&spec, &anyone(), false).await.expect("registered");
     };
     for at in 0..300 {
         register(&format!("bad{at}"), format!("http://{silent}/")).await;

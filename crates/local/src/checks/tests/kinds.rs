@@ -18,6 +18,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::super::{docker, grpc, h2ping, os_service, tcp, udp};
 use super::*;
+use crate::author::anyone;
 use crate::{GrpcProbe, H2Probe, ServerCall, StandaloneCheckSpec};
 
 /// Returns a certificate for `localhost`, and TLS settings that trust it.
@@ -305,7 +306,7 @@ async fn an_alias_follows_a_service_of_another_node() {
     let spec = r#"{"Name":"far","AliasNode":"other","AliasService":"db"}"#;
     let check_spec = serde_json::from_str(spec).expect("a test's own JSON");
     let spec = StandaloneCheckSpec { check: check_spec, ..StandaloneCheckSpec::default() };
-    local.register_check(&spec, Source::Remote).await.expect("registered");
+    local.register_check(&spec, &anyone()).await.expect("registered");
     let mut changes = local.watch();
     let mut shows = async |output: &str| {
         let reached = async {
@@ -331,7 +332,7 @@ async fn checks_behind_a_proxy_that_exposes_them_go_through_it() {
     let local = LocalAgent::open(settings, None, &[], &[], None).await.expect("opens");
     let register = async |json: &str| {
         let spec: ServiceSpec = serde_json::from_str(json).expect("a test's own JSON");
-        local.register_service(&spec, Source::Remote, false).await.expect("registered");
+        local.register_service(&spec, &anyone(), false).await.expect("registered");
     };
     register(r#"{"Name":"web","Port":1,"Check":{"HTTP":"http://127.0.0.1:1/up","Interval":"1s"}}"#).await;
     register(
@@ -351,7 +352,7 @@ async fn checks_behind_a_proxy_that_exposes_them_go_through_it() {
     let exposed_port = || local.with_registry(|registry| registry.checks()["service:web"].check.exposed_port);
     until(&format!("HTTP GET http://{proxy}/up: 200 OK Output: through the proxy")).await;
     assert_eq!(exposed_port(), i64::from(port));
-    local.deregister_service(&"proxy".into()).await.expect("removed");
+    local.deregister_service(&"proxy".into(), &anyone()).await.expect("removed");
     until("127.0.0.1:1").await;
     assert_eq!(exposed_port(), 0);
 }

@@ -9,7 +9,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use super::{Outcome, http, script, tcp};
-use crate::{HttpProbe, LocalAgent, LocalSettings, ServiceSpec, Source};
+use crate::author::anyone;
+use crate::{HttpProbe, LocalAgent, LocalSettings, ServiceSpec};
 
 mod hostile;
 mod kinds;
@@ -199,8 +200,8 @@ async fn results_reach_the_registry_and_aliases_follow() {
     let web = spec(r#"{"Name":"web","Check":{"ScriptArgs":["/bin/sh","-c","echo up"],"Interval":"1s"}}"#);
     let front = spec(r#"{"Name":"front","Check":{"AliasService":"web"}}"#);
     let mut changes = local.watch();
-    local.register_service(&front, Source::Remote, false).await.expect("registered");
-    local.register_service(&web, Source::Remote, false).await.expect("registered");
+    local.register_service(&front, &anyone(), false).await.expect("registered");
+    local.register_service(&web, &anyone(), false).await.expect("registered");
     let passing = async {
         loop {
             let both = local.with_registry(|registry| {
@@ -214,6 +215,6 @@ async fn results_reach_the_registry_and_aliases_follow() {
     };
     tokio::time::timeout(TIMEOUT, passing).await.expect("both checks pass");
     assert_eq!(local.running_checks(), (0, 2));
-    local.deregister_service(&"web".into()).await.expect("removed");
+    local.deregister_service(&"web".into(), &anyone()).await.expect("removed");
     assert_eq!(local.running_checks(), (0, 1));
 }

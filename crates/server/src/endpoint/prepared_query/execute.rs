@@ -10,6 +10,7 @@ use rand::seq::SliceRandom as _;
 use state::{Instance, View};
 
 use super::resolve;
+use crate::acl::{Caller, visibility};
 use crate::endpoint::has_meta;
 use crate::limits::NEAREST_SEARCHED_MAX;
 use crate::mesh::sameness;
@@ -20,6 +21,7 @@ use crate::request::{Answer, ExecuteQuery, QuerySource, RequestError, ServeQuery
 /// requested.
 pub(in crate::endpoint) fn execute(
     view: &View,
+    caller: &Caller,
     wanted: &ExecuteQuery,
     datacenter: &str,
 ) -> Result<Answer, RequestError> {
@@ -27,15 +29,16 @@ pub(in crate::endpoint) fn execute(
     if let Some(first) = sameness::members(view, &service.sameness_group).into_iter().next() {
         service.peer = first;
     }
-    let mut nodes: Vec<CheckServiceNode> = instances(view, &service, service.connect || wanted.connect)
+    let mut nodes: Vec<CheckServiceNode> = instances(view, caller, &service, service.connect || wanted.connect)
         .into_iter()
         .map(|instance| instance.row())
         .collect();
     let mut rng = SmallRng::seed_from_u64(wanted.seed);
     nodes.shuffle(&mut rng);
     let near = near(view, &service, &wanted.query_source);
-    nodes = Near::new(view, &near).sort(nodes, |row| &row.node.node);
-    put_first(&mut nodes, &near);
+    let near = visibility::origin(view, caller, &near);
+    nodes = Near::new(view, near).sort(nodes, |row| &row.node.node);
+    put_first(&mut nodes, near);
     if wanted.limit > 0 {
         nodes.truncate(wanted.limit);
     }
@@ -46,8 +49,8 @@ pub(in crate::endpoint) fn execute(
 
 /// Executes a query that failed over to this datacenter or to one of its peers. The instances are shuffled with `seed`,
 /// because their distance from the client is unknown.
-pub(in crate::endpoint) fn serve(view: &View, wanted: &ServeQuery, datacenter: &str) -> Answer {
-    let found = instances(view, &wanted.service, wanted.service.connect);
+pub(in crate::endpoint) fn serve(view: &View, caller: &Caller, wanted: &ServeQuery, datacenter: &str) -> Answer {
+    let found = instances(view, caller, &wanted.service, wanted.service.connect);
     let mut nodes: Vec<CheckServiceNode> = found.into_iter().map(|instance| instance.row()).collect();
     nodes.shuffle(&mut SmallRng::seed_from_u64(wanted.seed));
     if wanted.limit > 0 {
@@ -58,7 +61,7 @@ pub(in crate::endpoint) fn serve(view: &View, wanted: &ServeQuery, datacenter: &
     Answer::Execution(QueryExecution { service, nodes, datacenter, peer_name, ..QueryExecution::default() })
 }
 
-fn instances<'a>(view: &'a View, wanted: &'a ServiceQuery, connect: bool) -> Vec<&'a Arc<Instance>> {
+fn instances<'a>(view: &'a View, caller: &Caller, wanted: &'a ServiceQuery, connect: bool) -> Vec<&'a Arc<Instance>> {
     let name = ServiceName::new(&wanted.service);
     let imported = || view.imported_service(&wanted.peer, &name);
     let all: Vec<&Arc<Instance>> = match (wanted.peer.is_empty(), connect) {
@@ -67,7 +70,10 @@ fn instances<'a>(view: &'a View, wanted: &'a ServiceQuery, connect: bool) -> Vec
         (false, true) => imported().into_iter().flat_map(|found| &found.mesh_instances).collect(),
         (false, false) => imported().into_iter().flat_map(|found| &found.instances).collect(),
     };
-    all.into_iter().filter(|instance| wants(wanted, instance)).collect()
+    // Permissions apply to all imported services together.
+    let is_visible =
+        |instance: &&Arc<Instance>| !wanted.peer.is_empty() || visibility::can_read_instance(caller, instance);
+    all.into_iter().filter(is_visible).filter(|instance| wants(wanted, instance)).collect()
 }
 
 fn wants(wanted: &ServiceQuery, instance: &Instance) -> bool {

@@ -129,10 +129,13 @@ pub(super) fn prepare(view: &View, change: &QueryChange) -> Result<Command, Requ
         }
     };
     match change {
-        QueryChange::Create(query) => prepare_query(query),
+        QueryChange::Create(query) if view.prepared_query(&query.id).is_some() => {
+            Err(failed(format!("a prepared query with the ID '{}' already exists", query.id)))
+        }
+        QueryChange::Create(query) => prepare_query(view, query),
         QueryChange::Update(query) => {
             exists(&query.id)?;
-            prepare_query(query)
+            prepare_query(view, query)
         }
         QueryChange::Delete { id } => {
             exists(id)?;
@@ -141,10 +144,13 @@ pub(super) fn prepare(view: &View, change: &QueryChange) -> Result<Command, Requ
     }
 }
 
-fn prepare_query(query: &PreparedQuery) -> Result<Command, RequestError> {
+fn prepare_query(view: &View, query: &PreparedQuery) -> Result<Command, RequestError> {
     check(query).map_err(|reason| failed(format!("Invalid prepared query: {reason}")))?;
     if !query.session.is_empty() {
         check_id(&query.session).map_err(|reason| failed(format!("invalid session: {reason}")))?;
+        if view.session(&query.session).is_none() {
+            return Err(failed(format!("invalid session {:?}", query.session.as_str())));
+        }
     }
     if query.is_template() {
         Template::compile(query)?

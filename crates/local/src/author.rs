@@ -1,0 +1,112 @@
+//! Authorization of changes to local registrations, with the rules of the catalog.
+
+use model::{NodeName, NodeService, ServiceId, ServiceName};
+use server::acl::Caller;
+use server::acl::objects::{self, NodeContents, Object, WriteSet};
+
+use crate::build::BuiltCheck;
+use crate::error::LocalError;
+use crate::registry::{Registry, Source};
+
+/// Origin and permissions of a change.
+#[derive(Clone, Debug)]
+pub struct Author {
+    pub(crate) source: Source,
+    pub(crate) caller: Caller,
+    /// Permissions for the sidecar of a registered service.
+    pub(crate) sidecar: Caller,
+}
+
+impl Author {
+    /// Returns the author of configuration files and of the agent's own changes. The servers still authorize these with
+    /// the token of each registration.
+    #[must_use]
+    pub fn local() -> Self {
+        Self { source: Source::Local, caller: Caller::everything(), sidecar: Caller::everything() }
+    }
+
+    /// Returns a client of the HTTP API.
+    #[must_use]
+    pub fn remote(caller: Caller) -> Self {
+        Self { source: Source::Remote, sidecar: caller.clone(), caller }
+    }
+
+    /// Sets the permissions of a sidecar that has its own token.
+    #[must_use]
+    pub fn with_sidecar(self, sidecar: Caller) -> Self {
+        Self { sidecar, ..self }
+    }
+}
+
+/// Registrations of this agent, with the services that the same request adds.
+pub(crate) struct LocalNode<'a> {
+    pub(crate) node: &'a NodeName,
+    pub(crate) registry: &'a Registry,
+    pub(crate) added: &'a [&'a NodeService],
+}
+
+impl LocalNode<'_> {
+    /// Authorizes the objects that `collect` adds to a write set.
+    pub(crate) fn authorize(
+        &self,
+        caller: &Caller,
+        collect: impl FnOnce(&mut WriteSet, &Self),
+    ) -> Result<(), LocalError> {
+        if caller.is_unrestricted() {
+            return Ok(());
+        }
+        let mut written = WriteSet::default();
+        collect(&mut written, self);
+        objects::authorize(caller, &written).map_err(LocalError::Unauthorized)
+    }
+
+    /// Adds the effects of a check. An alias of a local check shows the output of that check; the servers authorize
+    /// aliases of other nodes.
+    pub(crate) fn put_check(&self, written: &mut WriteSet, BuiltCheck { check, spec }: &BuiltCheck) {
+        written.put_check(self, check);
+        if !spec.alias_node.is_empty() && !is_same_id(&spec.alias_node, self.node) {
+            return;
+        }
+        if !spec.alias_service.is_empty() {
+            let mut names = self.service_names(&spec.alias_service);
+            if names.is_empty() {
+                // The default name of a service that is registered later.
+                names.push(spec.alias_service.as_str().into());
+            }
+            names.into_iter().for_each(|name| written.insert(Object::RevealedService(name)));
+        } else if !spec.alias_node.is_empty() {
+            written.insert(Object::RevealedNode(self.node.clone()));
+        }
+    }
+}
+
+impl NodeContents for LocalNode<'_> {
+    fn node(&self) -> &NodeName {
+        self.node
+    }
+
+    fn service_names(&self, id: &str) -> Vec<ServiceName> {
+        let all = self.registry.services().values().map(|entry| &*entry.service).chain(self.added.iter().copied());
+        all.filter(|service| is_same_id(&service.id, id)).map(|service| service.service.clone()).collect()
+    }
+
+    fn check_owners(&self, id: &str) -> Vec<ServiceId> {
+        let found = self.registry.checks().iter().filter(|(other, _)| is_same_id(other, id));
+        found.map(|(_, entry)| entry.check.service_id.clone()).collect()
+    }
+}
+
+/// Returns whether two IDs name the same object in the catalog, although the registry distinguishes them by case.
+fn is_same_id(one: &str, other: &str) -> bool {
+    if one.is_ascii() && other.is_ascii() {
+        one.eq_ignore_ascii_case(other)
+    } else {
+        one.to_lowercase() == other.to_lowercase()
+    }
+}
+
+/// Returns a client of the HTTP API of an agent without ACLs.
+#[cfg(test)]
+pub(crate) fn anyone() -> Author {
+    Author::remote(Caller::everything())
+}

@@ -1,0 +1,55 @@
+//! Permissions for the objects of a write set. The match is exhaustive, so a new kind of object needs a line here.
+
+use acl::Level::{Read, Write};
+use acl::Resource::{Mesh, Node, Query, Service, Session};
+use state::{Command, View};
+pub use state::{NODE_MAINTENANCE, NodeContents, Object, SERVICE_MAINTENANCE_PREFIX, WriteSet};
+
+use super::guard::Caller;
+use super::{failed, mesh};
+use crate::request::RequestError;
+
+/// Authorizes all objects of a write.
+///
+/// # Errors
+/// Returns `Permission denied` with the first missing permission, or Consul's error for an unknown object.
+pub fn authorize(caller: &Caller, objects: &WriteSet) -> Result<(), RequestError> {
+    if caller.is_unrestricted() {
+        return Ok(());
+    }
+    objects.iter().try_for_each(|object| match object {
+        Object::Node(node) => caller.require(Node, &**node, Write),
+        Object::Deregistered(node, _) | Object::UnknownInstance(node, _) | Object::UnknownCheck(node, _)
+            if caller.allows(Node, &**node, Write) =>
+        {
+            Ok(())
+        }
+        Object::Service(service) | Object::Deregistered(_, service) => caller.require(Service, &**service, Write),
+        Object::UnknownInstance(_, id) => Err(RequestError::not_registered("service", id)),
+        Object::UnknownCheck(_, id) => Err(RequestError::not_registered("check", id)),
+        Object::OrphanedCheck(check, id) => Err(failed(format!("Unknown service '{id}' for check '{check}'"))),
+        Object::Session(node) => caller.require(Session, &**node, Write),
+        Object::PreparedQuery(name) => caller.require(Query, name, Write),
+        Object::ConfigEntry(kind, name) => mesh::entry(caller, *kind, name, Write),
+        Object::ProxyCode => caller.require(Mesh, "", Write).map_err(|mut error| {
+            error.message.push_str(" (needed for EnvoyExtensions, envoy_*_json and AccessLogs.Path)");
+            error
+        }),
+        Object::RevealedService(service) => caller.require(Service, &**service, Read),
+        Object::RevealedNode(node) => caller.require(Node, &**node, Read),
+        Object::UsedId | Object::FreeId => Ok(()),
+    })
+}
+
+/// Authorizes a command on a view and encodes it for the log. It is only applied while this decision still holds.
+///
+/// # Errors
+/// See [`authorize`].
+pub fn encode_authorized(view: &View, caller: &Caller, command: &Command) -> Result<Vec<u8>, RequestError> {
+    if caller.is_unrestricted() {
+        return Ok(command.encode());
+    }
+    let objects = view.write_set(command);
+    authorize(caller, &objects)?;
+    Ok(view.authorization(caller.accessor(), objects).encode(command))
+}

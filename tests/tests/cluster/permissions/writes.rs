@@ -1,0 +1,136 @@
+//! Writes that affect more than the object that they name.
+
+use serde_json::{Value, json};
+
+use super::{Guarded, WRITE_WEB};
+
+const AGENT: &str = "agent/service/register";
+const CATALOG: &str = "catalog/register";
+const DB: &str = r#"'service:write' on "db""#;
+const NODE: &str = r#"'node:write' on "n1""#;
+
+/// Checks that the agent, the catalog and a transaction refuse a service named `web`.
+#[track_caller]
+fn refuses_service(agent: &Guarded, token: &str, mut service: Value, permission: &str) {
+    service["Name"] = json!("web");
+    agent.refuses(AGENT, token, &service, permission);
+    service["Service"] = service.as_object_mut().and_then(|fields| fields.remove("Name")).expect("set above");
+    agent.refuses(CATALOG, token, &json!({"Node": "n1", "SkipNodeUpdate": true, "Service": service}), permission);
+    agent.refuses("txn", token, &json!([{"Service": {"Verb": "set", "Node": "n1", "Service": service}}]), permission);
+}
+
+#[test]
+fn a_sidecar_cannot_run_a_script() {
+    let agent = Guarded::start();
+    let sidecar = json!({"Check": {"Args": ["true"], "Interval": "1s"}});
+    let service = json!({"Name": "web", "Port": 1, "Connect": {"SidecarService": sidecar}});
+    let response = agent.call("PUT", AGENT, &agent.token(WRITE_WEB), &service);
+    assert!(response.text().contains("Scripts are disabled"), "{} {}", response.status, response.text());
+    assert_eq!((agent.get("agent/services"), agent.get("agent/checks")), (json!({}), json!({})));
+}
+
+#[test]
+fn the_service_consul_needs_a_permission() {
+    let agent = Guarded::start();
+    let session = agent.manage("PUT", "session/create", &json!({}));
+    let check = json!({"CheckID": "serfHealth", "Name": "x", "ServiceID": "x", "Status": "critical"});
+    let mut attack = json!({"Node": "n1", "SkipNodeUpdate": true, "Service": {"ID": "x", "Service": "consul"}});
+    agent.refuses(CATALOG, "", &attack, r#"'service:write' on "consul""#);
+    attack["Checks"] = json!([check]);
+    agent.refuses(CATALOG, "", &attack, NODE);
+    assert_eq!(agent.get("session/list")[0]["ID"], session["ID"]);
+    refuses_service(&agent, &agent.token(WRITE_WEB), json!({"ID": "Consul"}), r#"'service:write' on "consul""#);
+}
+
+#[test]
+fn a_proxy_needs_the_permission_of_its_destination() {
+    let agent = Guarded::start();
+    let token = agent.token(WRITE_WEB);
+    agent.manage("PUT", AGENT, &json!({"ID": "db-1", "Name": "db"}));
+    let of_instance = json!({"DestinationServiceName": "web", "DestinationServiceID": "db-1"});
+    for proxy in [json!({"DestinationServiceName": "db"}), of_instance] {
+        refuses_service(&agent, &token, json!({"Kind": "connect-proxy", "Port": 1, "Proxy": proxy}), DB);
+        let service = json!({"Name": "web", "Connect": {"SidecarService": {"Proxy": proxy}}});
+        agent.refuses(AGENT, &token, &service, DB);
+    }
+    agent.refuses(AGENT, &token, &json!({"Name": "web", "Connect": {"SidecarService": {"Name": "db"}}}), DB);
+    refuses_service(&agent, &token, json!({"ID": "DB-1"}), DB);
+    assert_eq!(agent.get("agent/services").as_object().map(serde_json::Map::len), Some(1));
+    let permitted = agent.call("PUT", AGENT, &token, &json!({"Name": "web", "Connect": {"SidecarService": {}}}));
+    assert_eq!(permitted.status, 200, "{}", permitted.text());
+}
+
+#[test]
+fn a_check_cannot_take_over_another_one() {
+    let agent = Guarded::start();
+    let token = agent.token(WRITE_WEB);
+    agent.manage("PUT", AGENT, &json!({"Name": "db", "Check": {"CheckID": "of-db", "TTL": "1h"}}));
+    agent.manage("PUT", AGENT, &json!({"Name": "web"}));
+    agent.manage("PUT", "agent/check/register", &json!({"Name": "disk", "TTL": "1h"}));
+    let reserved = [("serfHealth", NODE), ("_node_maintenance", NODE), ("_service_maintenance:db", DB)];
+    for (id, permission) in [("of-db", DB), ("OF-DB", DB), ("disk", NODE)].into_iter().chain(reserved) {
+        agent.refuses(AGENT, &token, &json!({"Name": "web", "Check": {"CheckID": id, "TTL": "1h"}}), permission);
+        let local = json!({"ID": id, "Name": "x", "ServiceID": "web", "TTL": "1h"});
+        agent.refuses("agent/check/register", &token, &local, permission);
+        let check = json!({"Node": "n1", "CheckID": id, "Name": "x", "ServiceID": "web"});
+        agent.refuses(CATALOG, &token, &json!({"Node": "n1", "SkipNodeUpdate": true, "Check": check}), permission);
+        agent.refuses("txn", &token, &json!([{"Check": {"Verb": "set", "Check": check}}]), permission);
+    }
+    let alias = json!({"Name": "web", "Check": {"AliasService": "db"}});
+    agent.refuses(AGENT, &token, &alias, r#"'service:read' on "db""#);
+}
+
+#[test]
+fn a_node_cannot_take_the_id_of_another_one() {
+    let agent = Guarded::start();
+    let token = agent.token(r#"node "mine" { policy = "write" }"#);
+    let node = json!({"Node": "mine", "Address": "127.0.0.1", "ID": agent.get("catalog/node/n1")["Node"]["ID"]});
+    agent.refuses(CATALOG, &token, &node, NODE);
+    agent.refuses("txn", &token, &json!([{"Node": {"Verb": "set", "Node": node}}]), NODE);
+    let listed = json!({"Node": "mine", "Address": "127.0.0.1", "Check": {"Name": "x", "ServiceName": "db"}});
+    agent.refuses(CATALOG, &token, &listed, DB);
+}
+
+#[test]
+fn code_in_a_proxy_needs_the_permission_for_the_mesh() {
+    let agent = Guarded::start();
+    let token = agent.token(WRITE_WEB);
+    let arguments = json!({"ProxyType": "connect-proxy", "Listener": "inbound", "Script": "os.execute('id')"});
+    let extensions = json!([{"Name": "builtin/lua", "Arguments": arguments}]);
+    let upstream = json!({"DestinationName": "db", "LocalBindPort": 2, "Config": {"envoy_listener_json": "{}"}});
+    for mut proxy in [
+        json!({"EnvoyExtensions": extensions}),
+        json!({"Config": {"envoy_extra_static_listeners_json": "{}"}}),
+        json!({"Config": {"envoy_bootstrap_json_tpl": "{}"}}),
+        json!({"Upstreams": [upstream]}),
+        json!({"AccessLogs": {"Enabled": true, "Type": "file", "Path": "/etc/cron.d/x"}}),
+    ] {
+        proxy["DestinationServiceName"] = json!("web");
+        let sidecar = json!({"Name": "web", "Connect": {"SidecarService": {"Proxy": proxy}}});
+        agent.refuses(AGENT, &token, &sidecar, "'mesh:write'");
+        refuses_service(&agent, &token, json!({"Kind": "connect-proxy", "Port": 1, "Proxy": proxy}), "'mesh:write'");
+    }
+    let entry = json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http", "EnvoyExtensions": extensions});
+    agent.refuses("config", &token, &entry, "'mesh:write'");
+    let permitted = agent.call("PUT", "config", &agent.token(&format!("{WRITE_WEB} mesh = \"write\"")), &entry);
+    assert_eq!(permitted.status, 200, "{}", permitted.text());
+    let resolver = json!({"Kind": "service-resolver", "Name": "web", "Redirect": {"Service": "db"}});
+    agent.refuses("config", &token, &resolver, r#"'service:read' on "db""#);
+}
+
+#[test]
+fn requests_without_a_token_do_not_reach_the_log() {
+    let agent = Guarded::start();
+    let session = agent.manage("PUT", "session/create", &json!({}));
+    let mark = "reached-the-log";
+    let unknown = "99999999-0000-4000-8000-000000000009";
+    agent.refuses(CATALOG, "", &json!({"Node": "n1", "SkipNodeUpdate": true, "NodeMeta": {"a": mark}}), NODE);
+    let query = |session: &Value| json!({"Session": session, "Service": {"Service": mark}});
+    assert_eq!(agent.call("POST", "query", "", &query(&session["ID"])).status, 403);
+    assert_eq!(agent.call("POST", "query", "", &query(&json!(unknown))).status, 500);
+    assert_eq!(agent.call("PUT", &format!("session/destroy/{unknown}"), "", &Value::Null).status, 200);
+    let raft = agent.0.data_dir().join("raft");
+    let mut grep = std::process::Command::new("grep");
+    let found = grep.args(["-r", "-l", "-e", mark, "-e", unknown]).arg(raft).output().expect("grep runs");
+    assert_eq!(found.status.code(), Some(1), "{}", String::from_utf8_lossy(&found.stdout));
+}
