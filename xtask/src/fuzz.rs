@@ -76,14 +76,7 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
 /// Builds the decoders with cargo-fuzz, which is installed if necessary. Returns the path of the program.
 fn build() -> Result<PathBuf> {
     tools::install_packages(&[("c++", "g++")])?;
-    let dir = tools::cache()?.join("bin").join(format!("cargo-fuzz-{CARGO_FUZZ}"));
-    let cargo_fuzz = dir.join("bin/cargo-fuzz");
-    if !cargo_fuzz.is_file() {
-        println!("    fetching cargo-fuzz {CARGO_FUZZ}");
-        let mut install = tools::cargo();
-        install.args(["install", "cargo-fuzz", "--locked", "--version", CARGO_FUZZ, "--root"]).arg(&dir);
-        tools::run(&mut install)?;
-    }
+    let cargo_fuzz = tools::cargo_plugin("cargo-fuzz", CARGO_FUZZ)?;
     let target = tools::target_dir().join("fuzz");
     let mut build = Command::new(cargo_fuzz);
     // Debug assertions stay enabled. Sanitizers require a nightly Rust and look for errors that safe Rust prevents.

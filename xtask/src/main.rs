@@ -16,6 +16,7 @@ mod kind;
 mod kubernetes;
 mod link_order;
 mod mesh;
+mod mutants;
 mod operator;
 mod parallel;
 mod programs;
@@ -66,6 +67,7 @@ Long tests and measurements:
   instructions      Compare instruction counts of hot paths with the recorded ones
                       --record   store the new counts
                       --release  only count, in an optimized program
+  mutants           Check that tests notice changes of the ACL, intention and certificate checks; see --help
   programs          Build and test large third-party clients, such as a Spring Boot application
   simulate          Run clusters with simulated faults; see --help
   soak              Test for leaks under load and faults for an hour, or for --minutes=N
@@ -87,6 +89,7 @@ fn main() -> ExitCode {
         "compare" => kubernetes::stage::compare(&rest),
         "faults" => faults::run_command(&rest),
         "fuzz" => fuzz::run_command(&rest),
+        "mutants" => mutants::run_command(&rest),
         "soak" => soak::run_command(&rest),
         "simulate" => simulate::run_command(&rest),
         "instructions" => instructions::run_command(&rest),

@@ -43,6 +43,18 @@ pub fn cargo() -> Command {
     command
 }
 
+/// Returns the path of a Cargo plug-in, which is built if it is not in the cache.
+pub fn cargo_plugin(name: &str, version: &str) -> Result<PathBuf> {
+    let dir = cache()?.join("bin").join(format!("{name}-{version}"));
+    let program = dir.join("bin").join(name);
+    if !program.is_file() {
+        println!("    fetching {name} {version}");
+        // The plug-ins only start Cargo, so they need no optimization.
+        run(cargo().args(["install", name, "--debug", "--locked", "--version", version, "--root"]).arg(&dir))?;
+    }
+    Ok(program)
+}
+
 /// Returns a Cargo command that builds the agent for tests: `target/debug/consul`.
 ///
 /// It selects the whole workspace, like all builds of the tests. Otherwise, Cargo would select fewer features for the
