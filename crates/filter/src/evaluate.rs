@@ -77,6 +77,13 @@ impl Filter {
     pub fn matches(&self, row: &dyn Row) -> bool {
         self.0.matches(row)
     }
+
+    /// Returns whether the row matches the expression whatever the values of its missing map keys would be. A comparison
+    /// with a missing key is neither true nor false.
+    #[must_use]
+    pub fn matches_certainly(&self, row: &dyn Row) -> bool {
+        self.0.is_certainly(true, row)
+    }
 }
 
 fn build(syntax: Syntax, schema: &Schema, regexes: &mut usize) -> Result<Node, FilterError> {
@@ -136,6 +143,17 @@ impl Operator {
 }
 
 impl Node {
+    fn is_certainly(&self, wanted: bool, row: &dyn Row) -> bool {
+        match (self, wanted) {
+            (Self::Or(terms), true) | (Self::And(terms), false) => terms.iter().any(|it| it.is_certainly(wanted, row)),
+            (Self::Or(terms), false) | (Self::And(terms), true) => terms.iter().all(|it| it.is_certainly(wanted, row)),
+            (Self::Not(inner), _) => inner.is_certainly(!wanted, row),
+            (Self::Match { path, .. }, _) => {
+                !row.any(path, &mut |leaf| matches!(leaf, Leaf::Missing)) && self.matches(row) == wanted
+            }
+        }
+    }
+
     fn matches(&self, row: &dyn Row) -> bool {
         match self {
             Self::Or(terms) => terms.iter().any(|term| term.matches(row)),

@@ -16,7 +16,7 @@ pub struct Mappings {
     pub lists: BTreeMap<String, String>,
 }
 
-/// Mapped claims. A missing claim results in an empty value or list.
+/// Mapped claims. Claims that the token does not have are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mapped {
     /// Single values by variable name.
@@ -47,18 +47,17 @@ impl Mappings {
     pub fn apply(&self, claims: &Value) -> Result<Mapped, JwtError> {
         let mut mapped = Mapped::default();
         for (claim, name) in &self.values {
-            let text = match find(claims, claim) {
-                None => String::new(),
-                Some(value) => text(claim, value)?,
-            };
-            mapped.values.insert(name.clone(), text);
+            let Some(value) = find(claims, claim) else { continue };
+            mapped.values.insert(name.clone(), text(claim, value)?);
         }
         for (claim, name) in &self.lists {
             let items = match find(claims, claim) {
-                None => Vec::new(),
-                Some(Value::Array(items)) => {
-                    items.iter().take(LIST_MAX).map(|item| text(claim, item)).collect::<Result<_, _>>()?
+                None => continue,
+                // A selector may exclude tokens by an element, so none must be lost.
+                Some(Value::Array(items)) if items.len() > LIST_MAX => {
+                    return Err(JwtError::Mapping(format!("claim '{claim}' has more than {LIST_MAX} elements")));
                 }
+                Some(Value::Array(items)) => items.iter().map(|item| text(claim, item)).collect::<Result<_, _>>()?,
                 Some(one) => vec![text(claim, one)?],
             };
             mapped.lists.insert(name.clone(), items);

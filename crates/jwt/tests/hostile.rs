@@ -212,9 +212,9 @@ fn claims_are_mapped_to_variables() {
     };
     mappings.check().expect("each name once");
     let mapped = mappings.apply(&claims()).expect("mapped");
-    assert_eq!(mapped.values, map(&[("name", "web"), ("deeper", "true"), ("absent", ""), ("exp", "1800000060")]));
+    assert_eq!(mapped.values, map(&[("name", "web"), ("deeper", "true"), ("exp", "1800000060")]));
     assert_eq!(mapped.lists["groups"], ["x", "1"]);
-    assert_eq!((mapped.lists["names"].len(), mapped.lists["none"].len()), (1, 0));
+    assert_eq!((mapped.lists["names"].len(), mapped.lists.get("none")), (1, None));
     let twice = Mappings { values: map(&[("a", "x"), ("b", "x")]), ..Mappings::default() };
     assert_eq!(twice.check(), Err("ClaimMappings contains multiple mappings for key \"x\"".to_owned()));
     for claim in ["groups", "deep"] {

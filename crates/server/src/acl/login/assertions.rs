@@ -80,7 +80,7 @@ impl Assertions {
     pub fn check(&self, identity: &Identity, name: &AgentName) -> Result<(), String> {
         let row = JsonRow { value: &identity.fields, schema: &method::JWT };
         for expression in &self.0 {
-            if !read(&name.within(expression)?)?.matches(&row) {
+            if !read(&name.within(expression)?)?.matches_certainly(&row) {
                 return Err(format!("the JWT does not satisfy the claim assertion {expression:?}"));
             }
         }

@@ -83,7 +83,7 @@ pub fn token(
     let method = method.ok_or_else(not_found)?;
     let kind = Method::parse(method).map_err(failed)?;
     let mut token = AclToken {
-        name: token_name(method, identity)?,
+        name: token_name(method, &kind, identity)?,
         accessor_id: (context.new_id)(),
         secret_id: Token::new((context.new_id)()),
         description: description(meta),
@@ -102,6 +102,10 @@ pub fn token(
         let value = |name: &str| identity.variables.get(name).map(|value| value.to_lowercase());
         let text = rule.bind_vars.as_ref().map_or(&rule.bind_name, |variables| &variables.name);
         let name = bind_name::interpolate(text, &value);
+        if matches!(&name, Err(bind_name::BindNameError::Variable { name, .. }) if kind.has_variable(name)) {
+            // The identity does not have that claim.
+            continue;
+        }
         let name = name.map_err(|error| failed(format!("cannot compute {:?} bind name: {error}", rule.bind_type)))?;
         if !rules::is_bind_name(&rule.bind_type, &name) {
             let kind = &rule.bind_type;
@@ -142,11 +146,11 @@ pub fn token(
 }
 
 /// Returns the token name according to the template of the auth method.
-fn token_name(method: &AclAuthMethod, identity: &Identity) -> Result<String, RequestError> {
+fn token_name(method: &AclAuthMethod, kind: &Method, identity: &Identity) -> Result<String, RequestError> {
     let value = |name: &str| match name {
         "auth_method_name" => Some(method.name.clone()),
         "auth_method_type" => Some(method.kind.clone()),
-        _ => identity.variables.get(name).cloned(),
+        _ => identity.variables.get(name).cloned().or_else(|| kind.has_variable(name).then(String::new)),
     };
     let name = bind_name::interpolate(&method.token_name_format, &value);
     name.map_err(|error| failed(format!("cannot compute the token name of auth method {:?}: {error}", method.name)))

@@ -28,7 +28,7 @@ pub(super) fn selects(method: &Method, selector: &str, identity: &Identity) -> R
     let schema = method.schema();
     let filter = Filter::parse(selector, schema)
         .map_err(|error| failed(format!("invalid Binding Rule: Selector is invalid: {error}")))?;
-    Ok(filter.matches(&JsonRow { value: &identity.fields, schema }))
+    Ok(filter.matches_certainly(&JsonRow { value: &identity.fields, schema }))
 }
 
 /// Returns whether a name is valid for this bind type.
