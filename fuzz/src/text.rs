@@ -78,7 +78,7 @@ pub(super) fn acl_rules(bytes: &[u8]) {
         }
     }
     if let Ok(translated) = acl::translate(&text) {
-        assert!(Rules::parse(&translated, Syntax::Current).is_ok(), "{translated}");
+        assert!(Rules::parse_stored(&translated, Syntax::Current).is_ok(), "{translated}");
     }
 }
 

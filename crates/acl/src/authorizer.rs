@@ -2,8 +2,9 @@
 //!
 //! A rule for the exact name takes precedence over prefix rules, and a longer prefix over a shorter one. Among rules
 //! for the same name, the one with the highest precedence applies (see [`Access::stronger`]). The default policy
-//! applies if no rule matches.
+//! applies if no rule matches. Names that the catalog compares without case are compared without case here too.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 
 use crate::access::{Access, Default, Level, Resource};
@@ -97,7 +98,7 @@ impl Authorizer {
                 authorizer.whole.entry(resource).and_modify(|old| *old = old.stronger(grant)).or_insert(grant);
             }
             for rule in &rules.named {
-                let name = rule.name.as_bytes();
+                let name = &*comparable(rule.resource, rule.name.as_bytes());
                 let grant = GrantedAccess { access: rule.access, policy };
                 authorizer.named.entry(rule.resource).or_default().add(rule.is_prefix, name, grant);
                 if let Some(access) = rule.intentions {
@@ -138,7 +139,7 @@ impl Authorizer {
     /// Returns whether a request is allowed. `name` is ignored for resources without names.
     #[must_use]
     pub fn allows(&self, resource: Resource, name: impl AsRef<[u8]>, level: Level) -> bool {
-        let name = name.as_ref();
+        let name = &*comparable(resource, name.as_ref());
         let grant = match resource {
             _ if resource.is_unnamed() => self.whole(resource).map(|(_, grant)| grant),
             Resource::Intention if name == b"*" => return self.allows_wildcard(level),
@@ -199,6 +200,7 @@ impl Authorizer {
     #[must_use]
     pub fn explain(&self, resource: Resource, name: &str, level: Level) -> Decision {
         let allowed = self.allows(resource, name, level);
+        let name = comparable(resource, name.as_bytes());
         let (rule, policy) = match resource {
             _ if resource.is_unnamed() => match self.whole(resource) {
                 Some((of, grant)) => {
@@ -206,7 +208,7 @@ impl Authorizer {
                 }
                 None => (None, None),
             },
-            _ => match self.named.get(&resource).and_then(|names| names.find(name.as_bytes())) {
+            _ => match self.named.get(&resource).and_then(|names| names.find(&name)) {
                 Some((is_prefix, found, grant)) => {
                     let found = String::from_utf8_lossy(found);
                     (Some(rule_text(resource, is_prefix, &found, grant.access)), Some(grant.policy))
@@ -215,6 +217,21 @@ impl Authorizer {
             },
         };
         Decision { allowed, rule, policy }
+    }
+}
+
+/// Returns the form in which the names of a resource are compared.
+fn comparable(resource: Resource, name: &[u8]) -> Cow<'_, [u8]> {
+    use Resource::{
+        Acl, Agent, Event, Identity, Intention, Key, Keyring, Mesh, Node, Operator, Peering, Query, Service, Session,
+    };
+    match resource {
+        Acl | Event | Key | Keyring | Mesh | Operator | Peering => Cow::Borrowed(name),
+        _ if name.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) => Cow::Borrowed(name),
+        // The lower case of a sigma depends on whether it ends the name, which a prefix does not know.
+        Agent | Identity | Intention | Node | Query | Service | Session => {
+            Cow::Owned(String::from_utf8_lossy(name).to_lowercase().replace('ς', "σ").into_bytes())
+        }
     }
 }
 
@@ -263,6 +280,20 @@ mod tests {
         assert!(may("a/c", Level::Write) && !may("a/b", Level::Read));
         assert!(may("a/bc", Level::Write), "an exact rule does not match a longer name");
         assert!(!it.allows(Resource::Node, "x", Level::Read));
+    }
+
+    #[test]
+    fn another_case_of_a_name_does_not_get_around_a_rule() {
+        let rules =
+            r#"service "kdb" { policy = "deny" } node_prefix "Prod-" { policy = "read" } key "a" { policy = "deny" }"#;
+        let it = authorizer(&[rules], Default::Allow);
+        for name in ["kdb", "KDB", "\u{212a}db"] {
+            assert!(
+                !it.allows(Resource::Service, name, Level::Read) && !it.allows(Resource::Intention, name, Level::Write)
+            );
+        }
+        assert!(!it.allows(Resource::Node, "prod-1", Level::Write));
+        assert!(it.allows(Resource::Key, "A", Level::Write), "keys have a case");
     }
 
     #[test]

@@ -10,7 +10,7 @@ const WORDS: [&str; 7] = ["agent", "event", "key", "node", "query", "service", "
 /// # Errors
 /// Returns an error if the text is not a valid set of rules.
 pub fn translate(text: &str) -> Result<String, RulesError> {
-    Rules::parse(text, Syntax::Legacy)?;
+    Rules::parse_stored(text, Syntax::Legacy)?;
     let mut out = String::new();
     let mut depth = 0_usize;
     let mut at_line_start = true;

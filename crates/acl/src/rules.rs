@@ -1,6 +1,6 @@
 //! Parser for ACL policies in HCL and JSON. Error messages match Consul's where Consul has one.
 //!
-//! Unknown blocks are ignored, as in Consul, because policies may be written for later versions.
+//! Unlike in Consul, unknown blocks and fields are errors, because they may be meant to deny something.
 
 use serde_json::{Map, Value};
 
@@ -28,6 +28,11 @@ pub enum RulesError {
     /// A value was found in place of a block, or the reverse.
     #[error("Failed to parse ACL rules: {0}")]
     Shape(String),
+    /// A block or field that has no meaning here.
+    #[error(
+        "Failed to parse ACL rules: {0:?} is not supported, and ignoring it could grant access; correct or remove it"
+    )]
+    Unknown(String),
     /// Invalid access level.
     #[error("Invalid {kind} policy: {rendered}")]
     Access {
@@ -104,20 +109,33 @@ impl Rules {
     /// Parses a policy.
     ///
     /// # Errors
-    /// Returns an error if the text is too long, is neither HCL nor JSON, or contains an invalid rule.
+    /// Returns an error if the text is too long, is neither HCL nor JSON, or contains an invalid or unknown rule.
     pub fn parse(text: &str, syntax: Syntax) -> Result<Self, RulesError> {
+        Self::parse_with(text, syntax, |_, _| false)
+    }
+
+    /// Parses a stored policy, which Consul or an older version may have accepted. Unknown parts are ignored unless they
+    /// deny access or are Sentinel code.
+    ///
+    /// # Errors
+    /// As [`Rules::parse`].
+    pub fn parse_stored(text: &str, syntax: Syntax) -> Result<Self, RulesError> {
+        Self::parse_with(text, syntax, |key, value| !key.eq_ignore_ascii_case("sentinel") && !restricts(value))
+    }
+
+    fn parse_with(text: &str, syntax: Syntax, may_ignore: MayIgnore) -> Result<Self, RulesError> {
         if text.len() > RULES_BYTES_MAX {
             return Err(RulesError::TooLong(text.len()));
         }
         let document = hcl::parse(text)?;
         let mut rules = Self::default();
         for (key, value) in &document.root {
-            rules.add(&key.to_lowercase(), value, syntax)?;
+            rules.add(&key.to_lowercase(), value, syntax, may_ignore)?;
         }
         Ok(rules)
     }
 
-    fn add(&mut self, key: &str, value: &Value, syntax: Syntax) -> Result<(), RulesError> {
+    fn add(&mut self, key: &str, value: &Value, syntax: Syntax, may_ignore: MayIgnore) -> Result<(), RulesError> {
         match key {
             "acl" => self.acl = scalar(key, value)?,
             "keyring" => self.keyring = scalar(key, value)?,
@@ -129,23 +147,53 @@ impl Rules {
                     Some(word) => (word, true),
                     None => (key, syntax == Syntax::Legacy),
                 };
-                if let Some(block) = BLOCKS.iter().find(|block| block.word == word) {
-                    self.add_blocks(block, key, is_prefix, value)?;
+                match BLOCKS.iter().find(|block| block.word == word) {
+                    Some(block) => self.add_blocks(block, key, is_prefix, value, may_ignore)?,
+                    None if may_ignore(key, value) => {}
+                    None => return Err(RulesError::Unknown(key.to_owned())),
                 }
             }
         }
         Ok(())
     }
 
-    fn add_blocks(&mut self, block: &Block, key: &str, is_prefix: bool, value: &Value) -> Result<(), RulesError> {
+    fn add_blocks(
+        &mut self,
+        block: &Block,
+        key: &str,
+        is_prefix: bool,
+        value: &Value,
+        may_ignore: MayIgnore,
+    ) -> Result<(), RulesError> {
+        let has_intentions = matches!(block.resource, Resource::Service | Resource::Identity);
+        let is_known = |field: &str| {
+            field.eq_ignore_ascii_case("policy") || (has_intentions && field.eq_ignore_ascii_case("intentions"))
+        };
         for by_name in objects(key, value)? {
             for (name, bodies) in by_name {
                 for body in objects(key, bodies)? {
                     self.named.push(named_rule(block, key, is_prefix, name, body)?);
+                    if let Some((field, _)) = body.iter().find(|(field, it)| !is_known(field) && !may_ignore(field, it))
+                    {
+                        return Err(RulesError::Unknown(format!("{key}.{field}")));
+                    }
                 }
             }
         }
         Ok(())
+    }
+}
+
+/// Decides by its key and value whether an unknown part of a policy is ignored.
+type MayIgnore = fn(&str, &Value) -> bool;
+
+/// Returns whether a part of a policy has a denial or Sentinel code.
+fn restricts(value: &Value) -> bool {
+    match value {
+        Value::String(text) => text.eq_ignore_ascii_case("deny"),
+        Value::Array(items) => items.iter().any(restricts),
+        Value::Object(fields) => fields.iter().any(|(key, it)| key.eq_ignore_ascii_case("sentinel") || restricts(it)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
 }
 
@@ -233,9 +281,8 @@ mod tests {
         let hcl = r#"
             operator = "read"
             key "a" { policy = "deny" }
-            key_prefix "b/" { policy = "list" sentinel { code = "x" } }
+            key_prefix "b/" { policy = "list" }
             service_prefix "" { policy = "read" intentions = "write" }
-            bogus "x" { y = 1 }
         "#;
         let json = r#"{"operator": "read", "key": {"a": {"policy": "deny"}}, "key_prefix": [{"b/": [{"policy": "list"}]}],
             "service_prefix": {"": {"policy": "read", "intentions": "write"}}}"#;
@@ -243,6 +290,21 @@ mod tests {
         assert_eq!(rules, parse(json).expect("rules"));
         assert_eq!(rules.named.len(), 3);
         assert_eq!(rules.named[2].intentions, Some(Access::Write));
+    }
+
+    #[test]
+    fn unknown_rules_are_errors_and_stored_ones_if_they_restrict() {
+        for (text, is_usable_if_stored) in [
+            (r#"servce "db" { policy = "deny" }"#, false),
+            (r#"namespace "default" { key "a" { policy = "deny" } }"#, false),
+            (r#"service "db" { policy = "read" intention = "deny" }"#, false),
+            (r#"key "a" { policy = "write" sentinel { code = "x" } }"#, false),
+            (r#"node "a" { policy = "read" intentions = "write" }"#, true),
+            (r#"bogus = "read""#, true),
+        ] {
+            assert!(matches!(parse(text), Err(RulesError::Unknown(_))), "{text}");
+            assert_eq!(Rules::parse_stored(text, Syntax::Current).is_ok(), is_usable_if_stored, "{text}");
+        }
     }
 
     #[test]

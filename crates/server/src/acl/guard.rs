@@ -86,7 +86,8 @@ impl Caller {
     /// # Errors
     /// Returns an error if a policy cannot be parsed.
     pub fn with_rules(texts: &[String], accessor: &str, default: acl::Default) -> Result<Self, acl::RulesError> {
-        let rules = texts.iter().map(|text| Rules::parse(text, Syntax::Current)).collect::<Result<Vec<_>, _>>()?;
+        let rules =
+            texts.iter().map(|text| Rules::parse_stored(text, Syntax::Current)).collect::<Result<Vec<_>, _>>()?;
         let scope = Scope {
             // Agents do not share cached results between callers.
             number: u64::MAX,
@@ -402,7 +403,7 @@ impl Policies {
         let read = |(name, syntax, text): &(String, Syntax, String)| {
             // The rules were validated when they were written. If they cannot be parsed nevertheless, they must not be
             // ignored, because they may deny access.
-            Rules::parse(text, *syntax)
+            Rules::parse_stored(text, *syntax)
                 .map_err(|error| failed(format!("failed to parse the ACL policy {name:?}: {error}")))
         };
         self.texts.iter().map(read).collect()
