@@ -1,5 +1,7 @@
 //! Identity in a certificate: a service or an agent, as a SPIFFE URI.
 
+use x509_parser::extensions::GeneralName;
+
 use super::CaError;
 
 /// Holder of a certificate.
@@ -49,6 +51,15 @@ impl Identity {
             }
             _ => Err(wrong()),
         }
+    }
+
+    /// Returns whether a certificate in DER format identifies a service or an agent, as all do that are signed on request.
+    #[must_use]
+    pub fn is_in(certificate: &[u8]) -> bool {
+        let Ok((_, certificate)) = x509_parser::parse_x509_certificate(certificate) else { return false };
+        let names = certificate.subject_alternative_name().ok().flatten();
+        let mut names = names.iter().flat_map(|names| &names.value.general_names);
+        names.any(|name| matches!(name, GeneralName::URI(uri) if Self::parse(uri).is_ok()))
     }
 
     /// Returns the SPIFFE URI.

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use model::MeshCa;
+use model::{ConfigEntry, IngressFields, MeshCa};
 use rcgen::string::Ia5String;
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair,
@@ -67,6 +67,8 @@ pub struct SigningRequest {
 pub struct Signing<'a> {
     /// Datacenter of the certificate authority.
     pub datacenter: &'a str,
+    /// The `ingress-gateway` entry with the name of the service, if any. Only a gateway gets host names: those in its entry.
+    pub gateway: Option<&'a ConfigEntry>,
     /// Unique random number for the serial number.
     pub serial: u64,
     /// Index of the state.
@@ -151,7 +153,7 @@ impl SigningRequest {
             Identity::Agent { name, .. } => format!("{}.agnt", plain(name)),
         };
         let mut params = params(&format!("{common_name}.{}", domain_name(&ca.cluster_id)), &uri)?;
-        self.check_names(signing.datacenter)?;
+        self.check_names(signing)?;
         let is_agent = matches!(self.identity, Identity::Agent { .. });
         let names = self.names.iter().filter(|name| is_agent || matches!(name, SanType::DnsName(_)));
         params.subject_alt_names.extend(names.cloned());
@@ -193,31 +195,46 @@ impl SigningRequest {
         Ok(())
     }
 
-    /// Prevents agents and services from impersonating a server, which agents identify by the name `server.DATACENTER.DOMAIN`.
-    fn check_names(&self, datacenter: &str) -> Result<(), CaError> {
-        let is_servers = |name: &SanType| {
-            let SanType::DnsName(name) = name else { return false };
-            let name = name.as_str().to_lowercase();
-            let matches_server = match (&self.identity, name.strip_prefix("*.")) {
-                // The host names of gateways may have wildcards.
-                (Identity::Service { .. }, Some(parent)) => {
-                    parent.contains('*') || parent.starts_with(&format!("{}.", datacenter.to_lowercase()))
-                }
-                _ => name.contains('*'),
+    /// Checks the DNS names. An agent chooses its own (`auto_encrypt.dns_san`); a service gets only those of its gateway.
+    fn check_names(&self, signing: &Signing<'_>) -> Result<(), CaError> {
+        for name in &self.names {
+            let SanType::DnsName(name) = name else { continue };
+            let name = name.as_str().to_ascii_lowercase();
+            let is_agent = matches!(self.identity, Identity::Agent { .. });
+            // Envoy also compares the DNS names of a caller with intentions, so none may look like a part of a URI.
+            let cause = if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte)) {
+                "has a DNS name that is not a host name"
+            } else if is_of_server(&name, signing.datacenter) || (is_agent && name.contains('*')) {
+                "must not have the name of a server"
+            } else if !is_agent && !signing.gateway.is_some_and(|gateway| is_of_gateway(&name, gateway)) {
+                "has a DNS name that is not in the ingress-gateway entry of its service"
+            } else {
+                continue;
             };
-            matches_server || name.starts_with("server.")
-        };
-        if self.names.iter().any(is_servers) {
-            return Err(CaError::Request("the CSR must not have the name of a server".to_owned()));
-        }
-        // Envoy also compares the DNS names of a caller with intentions, so none may look like a part of a URI.
-        let is_host_name =
-            |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte));
-        if self.names.iter().any(|name| matches!(name, SanType::DnsName(name) if !is_host_name(name.as_str()))) {
-            return Err(CaError::Request("the CSR has a DNS name that is not a host name".to_owned()));
+            return Err(CaError::Request(format!("the CSR {cause}: {name:?}")));
         }
         Ok(())
     }
+}
+
+/// Returns whether a name can match `server.DATACENTER.DOMAIN` or `server.DATACENTER.peering.TRUST_DOMAIN`.
+fn is_of_server(name: &str, datacenter: &str) -> bool {
+    let Some(parent) = name.strip_prefix("*.") else { return name.contains('*') || name.starts_with("server.") };
+    match parent.trim_end_matches('.').split('.').collect::<Vec<_>>()[..] {
+        _ if parent.contains('*') => true,
+        [first, ..] if first.eq_ignore_ascii_case(datacenter) => true,
+        [first, "consul"] => first != "ingress",
+        [_, "peering", _, "consul"] => true,
+        _ => false,
+    }
+}
+
+/// Returns whether a gateway serves a name: one of its `Hosts`, or one that DNS answers for gateways.
+fn is_of_gateway(name: &str, entry: &ConfigEntry) -> bool {
+    let listeners = entry.read::<IngressFields>().listeners;
+    let mut hosts = listeners.iter().flat_map(|listener| &listener.services).flat_map(|service| &service.hosts);
+    name.starts_with("*.ingress.")
+        || hosts.any(|host| host.split(':').next().is_some_and(|it| it.eq_ignore_ascii_case(name)))
 }
 
 /// Certificate that a server presents to other clusters.

@@ -37,7 +37,12 @@ fn service(ca: &MeshCa, name: &str) -> Identity {
 fn sign(ca: &MeshCa, identity: &Identity, names: &[&str]) -> Result<IssuedCertificate, CaError> {
     let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
     let (_, request) = new_request(identity, &names, &[[127, 0, 0, 1].into()])?;
-    let signing = Signing { datacenter: "dc1", serial: 7, index: 9, now: SystemTime::now() };
+    let hosts =
+        json!({"Listeners": [{"Services": [{"Hosts": ["Shop.example.com:8443", "*.dc2.consul", "a:/svc/db"]}]}]});
+    let entry = json!({"Kind": "ingress-gateway", "Name": "edge", "Fields": hosts});
+    let entry: model::ConfigEntry = serde_json::from_value(entry).expect("an entry");
+    let gateway = Some(&entry).filter(|_| *identity == service(ca, "edge"));
+    let signing = Signing { datacenter: "dc1", gateway, serial: 7, index: 9, now: SystemTime::now() };
     SigningRequest::read(&request)?.sign(ca, &signing)
 }
 
@@ -101,6 +106,27 @@ fn requests_for_other_domains_and_datacenters_are_rejected() {
     assert!(SigningRequest::read("").is_err());
     assert!(SigningRequest::read(&"x".repeat(20_000)).is_err());
     assert!(SigningRequest::read(&ca.active_root().expect("a root").root_cert).is_err());
+}
+
+#[test]
+fn only_authorized_names_are_signed() {
+    let (_, ca) = begin();
+    let agent = Identity::Agent { trust_domain: ca.trust_domain(), datacenter: "dc1".into(), name: "n1".into() };
+    let (web, edge, admin) = (service(&ca, "web"), service(&ca, "edge"), service(&ca, "admin").uri());
+    let peering = format!("*.dc2.peering.{}", ca.trust_domain());
+    for (identity, name) in [
+        (&web, "shop.example.com"),
+        (&web, "*.ingress.consul"),
+        (&web, admin.as_str()),
+        (&agent, admin.as_str()),
+        (&edge, "bank.example.com"),
+        (&edge, "*.dc2.consul"),
+        (&edge, "a:/svc/db"),
+        (&edge, peering.as_str()),
+    ] {
+        assert!(sign(&ca, identity, &[name]).is_err(), "{name} for {identity:?}");
+    }
+    assert_eq!(service(&ca, "\u{212a}É").uri(), service(&ca, "ké").uri(), "the catalog takes them for one name");
 }
 
 #[test]

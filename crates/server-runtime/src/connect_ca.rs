@@ -68,13 +68,19 @@ impl Server {
         }
         let view = self.raft.reader().view();
         let ca = view.mesh_ca().ok_or(CaError::NoRoot)?;
+        let request = SigningRequest::read(request)?;
+        let gateway = match request.identity() {
+            connect_ca::Identity::Service { name, .. } => view.config_entry(model::EntryKind::IngressGateway, name),
+            connect_ca::Identity::Agent { .. } => None,
+        };
         let signing = Signing {
             datacenter: &self.datacenter,
+            gateway: gateway.map(|entry| &**entry),
             serial: rand::random(),
             index: view.index(),
             now: SystemTime::now(),
         };
-        let issued = SigningRequest::read(request)?.sign(ca, &signing)?;
+        let issued = request.sign(ca, &signing)?;
         let wrong = |error| RequestError::new(ErrorKind::Failed, format!("failed to encode the response: {error}"));
         Ok(Response::Json(model::to_json(&issued).map_err(wrong)?.into()))
     }

@@ -33,6 +33,8 @@ pub struct Bootstrap {
     pub agent: (String, u16),
     /// CA certificates of the agent's gRPC port, PEM; `None` without TLS.
     pub agent_ca: Option<String>,
+    /// Trust domain of the mesh if `agent_ca` has its roots, which also sign the certificates of all services.
+    pub agent_trust_domain: Option<String>,
     /// Address that answers `/ready`; `None` if health checks connect to the listener, as those of sidecars do.
     pub ready: Option<SocketAddr>,
     /// Address of Envoy's administration interface.
@@ -125,7 +127,13 @@ impl Bootstrap {
         let options = any(message, json!({"explicit_http_config": {"http2_protocol_options": {}}}));
         agent["typed_extension_protocol_options"] = json!({ message: options });
         if let Some(roots) = &self.agent_ca {
-            let validation = json!({"trusted_ca": {"inline_string": roots}});
+            let mut validation = json!({"trusted_ca": {"inline_string": roots}});
+            if let Some(domain) = &self.agent_trust_domain {
+                validation["match_typed_subject_alt_names"] = json!([
+                    {"san_type": "URI", "matcher": {"exact": format!("spiffe://{domain}")}},
+                    {"san_type": "URI", "matcher": {"prefix": format!("spiffe://{domain}/agent/")}},
+                ]);
+            }
             // Without this, Envoy connects with TLS 1.2 only.
             let parameters = json!({"tls_maximum_protocol_version": "TLSv1_3"});
             let common = json!({"tls_params": parameters, "validation_context": validation, "alpn_protocols": ["h2"]});
@@ -271,6 +279,7 @@ mod tests {
             datacenter: "dc1".to_owned(),
             agent: ("127.0.0.1".to_owned(), 8502),
             agent_ca: None,
+            agent_trust_domain: None,
             ready: None,
             admin: ([127, 0, 0, 1], 19_000).into(),
             admin_access_log: "/dev/null".to_owned(),

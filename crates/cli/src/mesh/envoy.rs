@@ -157,11 +157,13 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String
     let admin: SocketAddr = admin.parse().map_err(|_| format!("-admin-bind {admin:?} is not of the form IP:port"))?;
     let ca_file = given("grpc-ca-file", "CONSUL_GRPC_CACERT");
     let grpc_addr = given("grpc-addr", "CONSUL_GRPC_ADDR");
+    let mut agent_trust_domain = None;
     let agent_ca = match ca_file {
         Some(path) => Some(std::fs::read_to_string(&path).map_err(|error| format!("cannot read {path}: {error}"))?),
         // The servers show a certificate of the mesh on their port for gRPC with TLS.
         None if grpc_addr.as_ref().is_some_and(|address| address.starts_with("https://")) => {
             let roots = read(client, "/v1/agent/connect/ca/roots", "").await?.unwrap_or_default();
+            agent_trust_domain = roots["TrustDomain"].as_str().map(str::to_owned);
             let roots = roots["Roots"].as_array().into_iter().flatten();
             Some(roots.filter_map(|root| root["RootCert"].as_str()).collect())
         }
@@ -175,6 +177,7 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String
         datacenter: datacenter.unwrap_or_default().to_owned(),
         agent: grpc_address(grpc_addr.as_deref(), parsed, &this_agent["xDS"])?,
         agent_ca,
+        agent_trust_domain,
         // The registered address of a terminating gateway is that of its listener.
         ready: match given_ready_address(parsed)? {
             None if is_gateway && registration["Kind"] != model::TERMINATING_GATEWAY => ready_address(&registration),

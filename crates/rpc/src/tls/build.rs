@@ -37,6 +37,7 @@ pub(super) fn all(role: &Role, settings: &Tls, given: &RuntimeCertificates) -> R
         current.rpc_in = Some(Arc::new(server_config(rpc, agents, &mut current.presented)?));
     }
     if rpc.has_authorities() {
+        current.of_servers = Some(authorities(rpc, &[])?.of_clients(algorithms(rpc)?, false)?);
         current.rpc_out = Some(Arc::new(client_config(rpc, names(settings), given, &mut current.presented)?));
     }
     Ok(current)

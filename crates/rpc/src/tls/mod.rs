@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use arc_swap::ArcSwap;
 use client::tls::TlsError;
 use config::{Tls, TlsProtocol};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::net::TcpStream;
@@ -69,6 +70,8 @@ struct Current {
     https: Option<Arc<ServerConfig>>,
     grpc: Option<Arc<ServerConfig>>,
     rpc_in: Option<Arc<ServerConfig>>,
+    /// Verifier with only the authorities from the files, which are those of servers.
+    of_servers: Option<Arc<dyn ClientCertVerifier>>,
     rpc_out: Option<Arc<ClientConfig>>,
     presented: Vec<PresentedCertificate>,
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 use rustls::client::verify_server_name;
 use rustls::server::ParsedCertificate;
-use rustls_pki_types::{CertificateDer, ServerName};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -70,7 +70,8 @@ impl Dial {
 /// TLS identity of a client.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    certificate: Option<CertificateDer<'static>>,
+    /// Its certificate with the intermediate ones; empty if it has none.
+    chain: Vec<CertificateDer<'static>>,
     /// True if the connection is encrypted.
     is_private: bool,
 }
@@ -129,7 +130,7 @@ impl AgentTls {
                 let _ = turn_away(stream, &HandshakeResponse::WantsTls.encode()).await;
                 return Err("Non-TLS connection attempted with VerifyIncoming set".to_owned());
             }
-            return Ok((Wire::plain(stream), Caller { certificate: None, is_private: false }));
+            return Ok((Wire::plain(stream), Caller { chain: Vec::new(), is_private: false }));
         }
         let Some(config) = self.current.load().rpc_in.clone() else {
             let _ = turn_away(stream, &NO_TLS_HERE).await;
@@ -137,10 +138,9 @@ impl AgentTls {
         };
         let stream =
             TlsAcceptor::from(config).accept(stream).await.map_err(|error| format!("TLS: {}", reason(&error)))?;
-        let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let certificate = presented.map(|presented| presented.clone().into_owned());
+        let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec).unwrap_or_default();
         tracing::trace!(target: "agent::tls", %peer, version = ?stream.get_ref().1.protocol_version(), "RPC over TLS");
-        Ok((Wire::tls(stream), Caller { certificate, is_private: true }))
+        Ok((Wire::tls(stream), Caller { chain, is_private: true }))
     }
 
     /// Checks that the client can use more than `auto_encrypt` and `auto_config`.
@@ -148,7 +148,7 @@ impl AgentTls {
     /// # Errors
     /// Returns the reason why it cannot.
     pub fn check_known(&self, caller: &Caller) -> Result<(), String> {
-        let lacks_certificate = self.settings.load().internal_rpc.verify_incoming && caller.certificate.is_none();
+        let lacks_certificate = self.settings.load().internal_rpc.verify_incoming && caller.chain.is_empty();
         if lacks_certificate { Err("it has no certificate".to_owned()) } else { Ok(()) }
     }
 
@@ -167,20 +167,33 @@ impl AgentTls {
         }
     }
 
-    /// Checks that the client can send server-only requests. With `verify_incoming` and `verify_server_hostname`, this
-    /// requires a server certificate.
+    /// Checks that the client can send server-only requests. With `verify_incoming`, this requires a certificate that an
+    /// authority from the files has signed: those of the service mesh never qualify. With `verify_server_hostname`, it must
+    /// also have the name of a server.
     ///
     /// # Errors
     /// Returns the reason why it cannot.
     pub fn check_server(&self, caller: &Caller) -> Result<(), String> {
         let settings = self.settings.load();
-        if !(settings.internal_rpc.verify_incoming && settings.verify_server_hostname) {
+        if !settings.internal_rpc.verify_incoming {
             return Ok(());
         }
         let name = self.server_name(&self.role.datacenter)?;
-        let Some(certificate) = &caller.certificate else {
+        let Some((certificate, intermediates)) = caller.chain.split_first() else {
             return Err(format!("it has no certificate for {}", name.to_str()));
         };
+        let authorities = self.current.load().of_servers.clone();
+        let is_signed =
+            authorities.is_some_and(|it| it.verify_client_cert(certificate, intermediates, UnixTime::now()).is_ok());
+        // `ca_file` may also contain the root of the mesh.
+        if !is_signed || connect_ca::Identity::is_in(certificate) {
+            return Err(
+                "its certificate is not that of a server: the authority of the service mesh has signed it".to_owned()
+            );
+        }
+        if !settings.verify_server_hostname {
+            return Ok(());
+        }
         let parsed = ParsedCertificate::try_from(certificate).map_err(|error| error.to_string())?;
         verify_server_name(&parsed, &name)
             .map_err(|_| format!("its certificate is not that of a server: it is not for {}", name.to_str()))

@@ -30,8 +30,18 @@ impl TestCa {
 
     /// Issues a certificate for a name, valid until the end of a year.
     pub(super) fn issue(&self, file: &str, name: &str, until: i32) {
-        let key = KeyPair::generate().expect("a key");
+        self.sign(file, CertificateParams::new(vec![name.to_owned()]).expect("a name"), until);
+    }
+
+    /// Issues a certificate for a name and a URI.
+    pub(super) fn issue_with_uri(&self, file: &str, name: &str, uri: &str) {
         let mut params = CertificateParams::new(vec![name.to_owned()]).expect("a name");
+        params.subject_alt_names.push(rcgen::SanType::URI(uri.try_into().expect("a URI")));
+        self.sign(file, params, 2090);
+    }
+
+    fn sign(&self, file: &str, mut params: CertificateParams, until: i32) {
+        let key = KeyPair::generate().expect("a key");
         params.not_before = date_time_ymd(2020, 1, 1);
         params.not_after = date_time_ymd(until, 12, 31);
         let created = params.signed_by(&key, &self.issuer).expect("a certificate");

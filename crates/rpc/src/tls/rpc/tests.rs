@@ -140,8 +140,28 @@ async fn a_client_with_a_certificate_of_the_same_authority_is_not_a_server() {
     assert!(error.contains("server.dc1.consul"), "{error}");
     let lax = agent(true, TlsProtocol { verify_incoming: true, ..authority.settings(Some("server")) }, false);
     assert_eq!(lax.check_server(&as_client), Ok(()), "as in Consul, only with verify_server_hostname");
-    let nobody = Caller { certificate: None, is_private: true };
+    let nobody = Caller { chain: Vec::new(), is_private: true };
     assert!(called.check_server(&nobody).is_err());
+}
+
+#[tokio::test]
+async fn a_certificate_of_the_mesh_is_never_that_of_a_server() {
+    let (authority, mesh) = (TestCa::new("the authority"), TestCa::new("the mesh"));
+    authority.issue("server", "server.dc1.consul", 2090);
+    authority.issue_with_uri("service", "server.dc1.consul", "spiffe://x.consul/ns/default/dc/dc2/svc/web");
+    mesh.issue("wildcard", "*.dc1.consul", 2090);
+    mesh.issue("exact", "server.dc1.consul", 2090);
+    for verifies_names in [true, false] {
+        let called =
+            agent(true, TlsProtocol { verify_incoming: true, ..authority.settings(Some("server")) }, verifies_names);
+        let of_agents = client::tls::read_certificates(&mesh.path("ca.pem")).expect("a root");
+        called.give(super::super::RuntimeCertificates { of_agents, ..Default::default() }).expect("a root");
+        for (issuer, file) in [(&mesh, "wildcard"), (&mesh, "exact"), (&authority, "service"), (&authority, "server")] {
+            let settings = TlsProtocol { ca_file: Some(authority.path("ca.pem")), ..issuer.settings(Some(file)) };
+            let caller = handshake(&called, &agent(false, settings, false)).await.called.expect("it may connect");
+            assert_eq!(called.check_server(&caller).is_ok(), file == "server", "{file}");
+        }
+    }
 }
 
 #[tokio::test]
