@@ -485,6 +485,7 @@ fn start_interfaces(
         limits: http_api::Limits {
             kv_value_bytes_max: config.limits.kv_max_value_size,
             txn_bytes_max: config.limits.txn_max_req_len,
+            configured: config.limits.http,
             txn_operations_max: config.limits.txn_max_ops,
             wait_default: config.default_query_time,
             wait_max: config.max_query_time,

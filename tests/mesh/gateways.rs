@@ -86,6 +86,43 @@ fn an_ingress_gateway_exposes_services_by_host_name() {
 }
 
 #[test]
+fn a_listener_that_needs_sds_is_not_opened() {
+    let sds = json!({"SDS": {"ClusterName": "vault", "CertResource": "shop"}});
+    let listener = |port: u16, tls: &Value, of_service: &Value| json!({"Port": port, "Protocol": "http", "TLS": tls, "Services": [{"Name": "api", "Hosts": ["x"], "TLS": of_service}]});
+    let none = Value::Null;
+    let listeners = [listener(8080, &none, &none), listener(8081, &sds, &none), listener(8082, &none, &sds)];
+    let mut entry = json!({"Kind": "ingress-gateway", "Name": EDGE, "Listeners": listeners});
+    let edge = Edge::start("ingress", std::slice::from_ref(&entry));
+    let is_open = |port| std::net::TcpStream::connect(edge.agent.address().port(port)).is_ok();
+    edge.until("http://x:8080/", &[], "api / 200");
+    assert!(!is_open(8081) && !is_open(8082));
+    assert!(edge.agent.log().contains("Listeners[1].TLS.SDS"), "the write has a warning");
+    entry["TLS"] = sds;
+    set_entry(&edge.agent, &entry);
+    eventually("plain requests end", TIMEOUT, || match edge.get("http://x:8080/", &[]) {
+        found if found.ends_with("200") => Err(found),
+        _ => Ok(()),
+    });
+}
+
+#[test]
+fn a_gateway_to_a_service_of_a_peer_serves_the_others() {
+    let services = json!([{"Name": "api"}, {"Name": "far"}]);
+    let edge = Edge::start(
+        "ingress",
+        &[
+            json!({"Kind": "service-defaults", "Name": "far", "Protocol": "http"}),
+            json!({"Kind": "service-resolver", "Name": "far", "Redirect": {"Service": "far", "Peer": "west"}}),
+            json!({"Kind": "ingress-gateway", "Name": EDGE, "Listeners": [
+                {"Port": 8080, "Protocol": "http", "Services": services},
+            ]}),
+        ],
+    );
+    edge.until("http://api.ingress.consul:8080/", &[], "api / 200");
+    assert!(edge.get("http://far.ingress.consul:8080/", &[]).ends_with("503"));
+}
+
+#[test]
 fn an_api_gateway_follows_its_routes() {
     let certificate = rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).expect("a certificate");
     let path = |way: &str, path: &str| json!([{"Path": {"Match": way, "Value": path}}]);

@@ -90,3 +90,14 @@ fn unusual_headers_do_not_get_around_a_rule() {
     assert_eq!(status(&mesh, "/", &[("x-role", "user"), ("x-role", "admin")]), 403);
     assert_eq!(status(&mesh, "/", &[("x-role", "user")]), 200);
 }
+
+#[test]
+fn a_list_of_denials_allows_nothing_if_the_default_denies() {
+    let mesh = Mesh::start_with(&[r#"-hcl=default_intention_policy = "deny""#]);
+    let public = json!({"Action": "allow", "HTTP": {"PathPrefix": "/"}});
+    set_sources(&mesh, &[web_may(&[public])]);
+    mesh.until("/", "200 api /");
+    set_sources(&mesh, &[web_may(&[deny(&json!({"PathPrefix": "/admin"}))])]);
+    mesh.until("/admin", "403");
+    assert_eq!(status(&mesh, "/", &[]), 403);
+}

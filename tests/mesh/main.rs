@@ -5,6 +5,7 @@
 mod gateways;
 mod hostile;
 mod intentions;
+mod protections;
 
 use std::path::Path;
 use std::time::Duration;
@@ -29,16 +30,21 @@ struct Mesh {
 
 impl Mesh {
     fn start() -> Self {
+        let mesh = Self::start_with(&[]);
+        mesh.until("/", "200 api /");
+        mesh
+    }
+
+    /// Starts it with more arguments for the agent, and does not wait for the proxies.
+    fn start_with(arguments: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
+        let agent = Agent::server(&Program::ours(), &[&["-node=n1", GRPC], arguments].concat());
         http_at(agent.address().port(5000), "api");
         set_entry(&agent, &json!({"Kind": "service-defaults", "Name": "api", "Protocol": "http"}));
         register(&agent, "api", 5000, 21000, &[]);
         register(&agent, "web", 81, 21001, &[("api", 9001)]);
         let (api, web) = both(&agent, dir.path());
-        let mesh = Self { agent, api, web, _dir: dir };
-        mesh.until("/", "200 api /");
-        mesh
+        Self { agent, api, web, _dir: dir }
     }
 
     /// Calls `api` as `web`. Returns status and body.

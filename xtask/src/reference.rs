@@ -129,6 +129,7 @@ fn page() -> String {
             Support::Works => continue,
             Support::NoOp => ("accepted", setting.doc),
             Support::NoEffect(reason) => ("no effect", reason),
+            Support::Refused(reason) => ("error", reason),
         };
         let _ = writeln!(page, "| {} | {treated} | {} |", names(setting), cell(reason));
     }
@@ -173,6 +174,7 @@ fn rows(page: &mut String, path: &str, fields: &[Field], depth: usize) {
     for field in fields {
         let name = format!("{path}{}", field.name);
         let (kind, below) = match field.kind {
+            FieldKind::Tenancy => ("only `default`", None),
             FieldKind::Bool => ("bool", None),
             FieldKind::Int => ("integer", None),
             FieldKind::Text => ("string", None),

@@ -351,6 +351,8 @@ pub struct Connect {
 pub struct Limits {
     /// HTTP connections from one address.
     pub http_max_conns_per_client: u32,
+    /// Sizes and times of HTTP requests.
+    pub http: HttpLimits,
     /// RPC connections from one address.
     pub rpc_max_conns_per_client: u32,
     /// Requests per second that a client agent sends to the servers; `None` means no limit.
@@ -369,6 +371,21 @@ pub struct Limits {
     pub kv_history_versions: u32,
     /// Most bytes of all past versions of keys.
     pub kv_history_max_bytes: u64,
+}
+
+/// Configured limits of HTTP requests. Where one is `None`, the built-in one applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HttpLimits {
+    /// Largest request line with headers, bytes.
+    pub head_bytes: Option<usize>,
+    /// Largest body that has no other limit, bytes.
+    pub body_bytes: Option<usize>,
+    /// Time for the headers of a request, including the idle time before it.
+    pub head_timeout: Option<Duration>,
+    /// Time for a body.
+    pub read_timeout: Option<Duration>,
+    /// Time until a response begins.
+    pub write_timeout: Option<Duration>,
 }
 
 /// Rate limits for all requests to a server.

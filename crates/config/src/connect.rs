@@ -55,7 +55,10 @@ fn bootstrap_entries(reader: &mut Reader<'_>) -> Vec<model::ConfigEntry> {
     let mut entries = Vec::new();
     for (number, given) in reader.list_of_any(KEY).iter().enumerate() {
         match read_entry(given) {
-            Ok(parsed) if parsed.unknown_keys.is_empty() => entries.push(parsed.entry),
+            Ok(parsed) if parsed.unknown_keys.is_empty() => match model::protection::entry_refusal(&parsed.entry) {
+                Some(refusal) => reader.refuse(KEY, &format!("{KEY}[{number}]: {refusal}")),
+                None => entries.push(parsed.entry),
+            },
             Ok(parsed) => {
                 reader.refuse(KEY, &format!("{KEY}[{number}]: invalid config key {}", parsed.unknown_keys.join(", ")));
             }

@@ -42,6 +42,11 @@ fn definition(fields: &[Field], object: &Map<String, Value>, display_name: &str,
         };
         match (field.kind, value) {
             (_, Value::Null) => {}
+            (FieldKind::Tenancy, name) if name == "" || name == model::DEFAULT_NAMESPACE => {}
+            (FieldKind::Tenancy, _) => {
+                let text = format!("{path}: namespaces and partitions are a Consul Enterprise feature; remove it");
+                notes.wrong.push((path.clone(), text));
+            }
             (FieldKind::NoEffect(reason), _) => notes.warnings.push(format!("{path:?} will have no effect: {reason}")),
             (FieldKind::Shell, Value::String(line)) => {
                 let shell = object.get("shell").and_then(Value::as_str).unwrap_or("/bin/sh");
@@ -95,7 +100,9 @@ fn converted(kind: FieldKind, value: &Value, display_name: &str, notes: &mut Dia
         },
         FieldKind::Many(fields) => definitions(fields, value, display_name, notes),
         FieldKind::Shell => refuse("string"),
-        FieldKind::Bool | FieldKind::Text | FieldKind::Free | FieldKind::NoEffect(_) => value.clone(),
+        FieldKind::Bool | FieldKind::Text | FieldKind::Free | FieldKind::Tenancy | FieldKind::NoEffect(_) => {
+            value.clone()
+        }
     }
 }
 

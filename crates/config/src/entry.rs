@@ -8,9 +8,27 @@ use model::{ConfigEntry, EntryKind, UnknownEntryKind, format_duration, parse_nan
 use serde_json::{Map, Value};
 
 use crate::schema::{EntryField, EntryShape, Show, entry_fields};
+use crate::suggest::closest;
 
 /// Deepest nesting of the free part of an entry that HCL blocks are unwrapped in.
 const DEPTH_MAX: usize = 16;
+
+/// Fields that protect a service, in entries that also have others. An unknown key in one of them, or with a similar name, is
+/// an error.
+const PROTECTIVE_FIELDS: [&str; 12] = [
+    "Protocol",
+    "Config",
+    "UpstreamConfig",
+    "MaxInboundConnections",
+    "MaxRequestHeadersKB",
+    "MutualTLSMode",
+    "RateLimits",
+    "EnvoyExtensions",
+    "RequestHeaders",
+    "ResponseHeaders",
+    "JWT",
+    "TLS",
+];
 
 /// Why something is no config entry. `Display` is Consul's wording.
 #[derive(Debug, thiserror::Error)]
@@ -53,13 +71,33 @@ pub struct ParsedEntry {
 }
 
 impl ParsedEntry {
-    /// Returns a warning about the keys that were left out; `None` when there are none.
+    /// Returns the error for unknown keys that may be meant to protect something; `None` if there are none.
+    #[must_use]
+    pub fn refusal(&self) -> Option<String> {
+        use EntryKind::{ProxyDefaults, ServiceDefaults, ServiceResolver, ServiceRouter, ServiceSplitter};
+        let has_harmless_fields = matches!(
+            self.entry.kind,
+            ProxyDefaults | ServiceDefaults | ServiceResolver | ServiceRouter | ServiceSplitter
+        );
+        let is_protective = |step: &str| closest(&normalize_name(step), PROTECTIVE_FIELDS).is_some();
+        let key =
+            self.unknown_keys.iter().find(|key| !has_harmless_fields || key.split(['.', '[']).any(is_protective))?;
+        Some(format!(
+            "invalid config key {key:?}: ignoring it could grant access or remove a limit; correct or remove it"
+        ))
+    }
+
+    /// Returns a warning about the keys that were left out or are not supported; `None` when there are none.
     #[must_use]
     pub fn warning(&self) -> Option<String> {
         let keys = self.unknown_keys.iter().map(|key| format!("{key:?}")).collect::<Vec<_>>().join(", ");
         let ConfigEntry { kind, name, .. } = &self.entry;
-        (!keys.is_empty())
-            .then(|| format!("the config entry {kind}/{name} has unknown keys, which are ignored: {keys}"))
+        let unknown = (!keys.is_empty())
+            .then(|| format!("the config entry {kind}/{name} has unknown keys, which are ignored: {keys}"));
+        unknown
+            .into_iter()
+            .chain(model::protection::entry_warning(&self.entry))
+            .reduce(|one, other| format!("{one}; {other}"))
     }
 }
 
@@ -93,7 +131,7 @@ pub fn read_entry(value: &Value) -> Result<ParsedEntry, EntryError> {
     let mut own = given.clone();
     let mut name = String::new();
     own.retain(|key, value| match normalize_name(key).as_str() {
-        "kind" | "createindex" | "modifyindex" => false,
+        "kind" | "createindex" | "modifyindex" | "hash" => false,
         "namespace" | "partition" => {
             reading.value(EntryShape::Tenancy, value, key);
             false
@@ -145,7 +183,11 @@ impl Reading {
         let below = |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
         let mut done = Map::new();
         for field in fields {
-            let found = given.iter().find(|(key, _)| field.is_called(&normalize_name(key)));
+            let mut all = given.iter().filter(|(key, value)| !value.is_null() && field.is_called(&normalize_name(key)));
+            let found = all.next();
+            if let Some((other, _)) = all.find(|(_, other)| found.is_some_and(|(_, value)| value != *other)) {
+                self.refuse(format!("'{}' is also set as '{other}'; keep one of them", below(field.name)));
+            }
             let value = found.and_then(|(_, value)| self.value(field.shape, value, &below(field.name)));
             let rendered = match (field.show, value) {
                 (Show::Filled, value) => value.filter(|value| !is_left_out(field.shape, value)),
@@ -155,11 +197,12 @@ impl Reading {
             };
             done.extend(rendered.map(|value| (field.name.to_owned(), value)));
         }
-        let unknown = given.keys().filter(|key| {
+        // Newer clients send their new fields also when they are not set.
+        let unknown = given.iter().filter(|(key, value)| {
             let simple = normalize_name(key);
-            !fields.iter().any(|field| field.is_called(&simple))
+            model::protection::is_set(value) && !fields.iter().any(|field| field.is_called(&simple))
         });
-        self.unknown_keys.extend(unknown.map(|key| below(key)));
+        self.unknown_keys.extend(unknown.map(|(key, _)| below(key)));
         done
     }
 

@@ -110,11 +110,13 @@ impl Layer {
             Value::Object(object) => object.is_empty(),
             Value::Null | Value::Number(_) => false,
         };
-        if let Support::NoEffect(reason) = setting.support
-            && !unchanged
-            && !is_empty
-        {
-            self.without_effect.push((setting.key, reason));
+        match setting.support {
+            _ if unchanged || is_empty => {}
+            Support::Works | Support::NoOp => {}
+            Support::NoEffect(reason) => self.without_effect.push((setting.key, reason)),
+            Support::Refused(reason) => {
+                self.refuse(origin.clone(), format!("{} is not supported: {reason}; remove it", setting.key), true);
+            }
         }
         self.entries.push(Entry { setting, value, origin });
     }

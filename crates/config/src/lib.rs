@@ -29,8 +29,8 @@ mod xds;
 pub use audit::AuditSink;
 pub use auto_config::{Authorizer, AutoConfigMethod, AutoConfigSettings};
 pub use config::{
-    Acl, AclTokens, Addresses, Config, Connect, Dns, DownPolicy, GossipTiming, Http, KvReplication, Limits, LogLevel,
-    Performance, Ports, RaftRecovery, RequestLimits, Soa, Ui, UiMetrics, UnixSockets,
+    Acl, AclTokens, Addresses, Config, Connect, Dns, DownPolicy, GossipTiming, Http, HttpLimits, KvReplication, Limits,
+    LogLevel, Performance, Ports, RaftRecovery, RequestLimits, Soa, Ui, UiMetrics, UnixSockets,
 };
 pub use entry::{EntryError, ParsedEntry, parse_document, parse_entry, read_entry};
 pub use host::{Host, Interface};

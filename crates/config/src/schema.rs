@@ -58,6 +58,8 @@ pub enum Support {
     NoOp,
     /// Accepted with a warning that gives this reason, unless it has the default value.
     NoEffect(&'static str),
+    /// An error that gives this reason, unless it has the default value, because ignoring it would grant access.
+    Refused(&'static str),
 }
 
 /// One key.

@@ -270,7 +270,7 @@ fn acl(reader: &mut Reader<'_>) -> Acl {
         enabled: reader.flag("acl.enabled") || is_enabled_by_old_key,
         default_allow,
         down_policy,
-        token_ttl: reader.duration("acl.token_ttl"),
+        token_ttl: token_ttl(reader),
         key_list_policy: reader.flag("acl.enable_key_list_policy"),
         token_persistence: reader.flag("acl.enable_token_persistence"),
         token_replication: reader.flag("acl.enable_token_replication"),
@@ -478,6 +478,23 @@ fn gossip(reader: &mut Reader<'_>, keys: &[&'static str; 6]) -> GossipTiming {
     }
 }
 
+/// Returns the time for which a token is cached with its roles and policies.
+fn token_ttl(reader: &mut Reader<'_>) -> std::time::Duration {
+    let others: Vec<_> = ["acl.policy_ttl", "acl.role_ttl"].into_iter().filter(|key| reader.is_set(key)).collect();
+    let own = reader.duration("acl.token_ttl");
+    others.into_iter().map(|key| reader.duration(key)).fold(own, Ord::min)
+}
+
+fn http_limits(reader: &mut Reader<'_>) -> crate::config::HttpLimits {
+    let mut size = |key| Some(reader.size(key, 0)).filter(|size| *size > 0);
+    let (head_bytes, body_bytes) = (size("http_config.max_header_bytes"), size("limits.http_max_request_body_size"));
+    let mut timeout = |key| Some(reader.duration(key)).filter(|timeout| !timeout.is_zero());
+    let (read_timeout, write_timeout) = (timeout("http_config.read_timeout"), timeout("http_config.write_timeout"));
+    let of_head = [timeout("http_config.read_header_timeout"), timeout("http_config.idle_timeout"), read_timeout];
+    let head_timeout = of_head.into_iter().flatten().min();
+    crate::config::HttpLimits { head_bytes, body_bytes, head_timeout, read_timeout, write_timeout }
+}
+
 fn limits(reader: &mut Reader<'_>) -> Limits {
     let kv_max_value_size = reader.size("limits.kv_max_value_size", 1);
     let rate = reader.float("limits.rpc_rate");
@@ -493,6 +510,7 @@ fn limits(reader: &mut Reader<'_>) -> Limits {
     Limits {
         http_max_conns_per_client: reader.at_least_zero("limits.http_max_conns_per_client"),
         rpc_max_conns_per_client: reader.at_least_zero("limits.rpc_max_conns_per_client"),
+        http: http_limits(reader),
         rpc_rate: (rate >= 0.0).then_some(rate),
         rpc_max_burst: reader.at_least_zero("limits.rpc_max_burst"),
         requests: request_limits(reader),

@@ -10,7 +10,7 @@ use server::acl::{AclQuery, AclWrite, Login};
 use server::request::{Action, Body, Cluster, Query, Response, Write};
 
 use super::authorize::acls_disabled;
-use super::decode::{Shape, Struct, decode, field};
+use super::decode::{Shape, Struct, decode, decode_strictly, field};
 use super::extract::{Call, unexpected};
 use super::reply::{Answer, Failure, Reply};
 
@@ -83,6 +83,8 @@ static SERVICE: Struct = shape(&[field("ServiceName", Shape::TEXT), field("Datac
 static NODE: Struct = shape(&[field("NodeName", Shape::TEXT), field("Datacenter", Shape::TEXT)]);
 static VARIABLES: Struct = shape(&[field("Name", Shape::TEXT)]);
 static TEMPLATED: Struct = shape(&[
+    // Consul returns it; it follows from the name.
+    field("TemplateID", Shape::TEXT),
     field("TemplateName", Shape::TEXT),
     field("TemplateVariables", Shape::Struct(&VARIABLES)),
     field("Datacenters", Shape::TEXTS),
@@ -105,6 +107,9 @@ static TOKEN: Struct = shape(&[
     field("CreateTime", Shape::Any),
     field("Hash", Shape::Any),
     field("Rules", Shape::Any),
+    // Responses have them, and clients send them back.
+    field("ID", Shape::TEXT),
+    field("Legacy", Shape::Bool),
     field("CreateIndex", Shape::Any),
     field("ModifyIndex", Shape::Any),
 ]);
@@ -483,7 +488,8 @@ async fn clone(call: &mut Call<'_>, accessor: &str) -> Answer {
 }
 
 fn read_body(body: &[u8], shape: &'static Struct, what: &str) -> Result<Json, Failure> {
-    decode(body, shape).map_err(|error| Failure::bad_request(format!("Bad request: {what} decoding failed: {error}")))
+    decode_strictly(body, shape)
+        .map_err(|error| Failure::bad_request(format!("Bad request: {what} decoding failed: {error}")))
 }
 
 fn text_of(given: &Json, key: &str) -> String {
@@ -504,16 +510,22 @@ async fn put(call: &mut Call<'_>, object: AclObject, id: Option<String>) -> Answ
     let own = text_of(&given, id_key);
     let ttl = match &given["ExpirationTTL"] {
         Json::String(text) => parse_nanos(text).map_err(|error| decoding_failed(object, &error.to_string()))?,
-        Json::Number(nanos) => nanos.as_i64().unwrap_or_default(),
-        _ => 0,
+        Json::Null => 0,
+        // A token whose lifetime is lost would never expire.
+        other => {
+            other.as_i64().ok_or_else(|| decoding_failed(object, "ExpirationTTL must be a duration such as 1h"))?
+        }
     };
+    if object == AclObject::Token && id.is_none() && model::protection::is_set(&given["Rules"]) {
+        return Err(decoding_failed(object, "Rules cannot be specified for a token; put them in a policy"));
+    }
     if let Json::String(text) = &given["MaxTokenTTL"] {
         parse_nanos(text).map_err(|error| decoding_failed(object, &error.to_string()))?;
     }
     if let Some(fields) = given.as_object_mut() {
         DECIDED.iter().chain(&["ExpirationTTL"]).for_each(|key| drop(fields.remove(*key)));
         if object == AclObject::Token {
-            fields.remove("Rules");
+            fields.retain(|name, _| !["Rules", "ID", "Legacy"].contains(&name.as_str()));
             // Old clients may send any type here.
             if !fields.get("Name").is_some_and(Json::is_string) {
                 fields.remove("Name");
@@ -559,17 +571,22 @@ fn parse<T: DeserializeOwned>(object: AclObject, given: Json) -> Result<T, Failu
 
 /// `PUT /v1/acl/create` of the legacy ACL system.
 pub async fn legacy_create(call: &mut Call<'_>) -> Answer {
-    let given: Json = call.take_json(&LEGACY).await?;
+    let given = read_legacy(call).await?;
     legacy_set(call, &given).await
 }
 
 /// `PUT /v1/acl/update` of the legacy ACL system.
 pub async fn legacy_update(call: &mut Call<'_>) -> Answer {
-    let given: Json = call.take_json(&LEGACY).await?;
+    let given = read_legacy(call).await?;
     if text_of(&given, "ID").is_empty() {
         return Err(Failure::bad_request("ACL ID must be set"));
     }
     legacy_set(call, &given).await
+}
+
+async fn read_legacy(call: &mut Call<'_>) -> Result<Json, Failure> {
+    let body = call.take_body().await?;
+    decode_strictly(&body, &LEGACY).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))
 }
 
 async fn legacy_set(call: &Call<'_>, given: &Json) -> Answer {

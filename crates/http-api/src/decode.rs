@@ -4,8 +4,8 @@
 //! the error messages of Consul. To decode another body, describe it with [`Struct`] and call [`decode`]. The values
 //! get their canonical names and are then deserialized with `serde`.
 //!
-//! Unknown fields never cause an error, because newer clients may send fields that this server does not know. They are
-//! ignored and logged once.
+//! Newer clients may send fields that this server does not know, so [`decode`] ignores them and logs them once. Objects that
+//! control access use [`decode_strictly`], because a lost field could grant more than was meant.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -16,6 +16,9 @@ use serde_json::{Map, Value};
 
 use super::json::{Node, SyntaxError, parse};
 use super::limits::{UNKNOWN_FIELD_BYTES_MAX, UNKNOWN_FIELDS_MAX};
+
+/// Fields that every object may have, with the default name as their value.
+const TENANCY_FIELDS: [&str; 2] = ["Namespace", "Partition"];
 
 /// Schema of an object.
 #[derive(Debug)]
@@ -100,6 +103,9 @@ pub enum DecodeError {
     /// The request names a namespace or partition other than the default one.
     #[error("json: unknown field \"{0}\" - {0}s are a Consul Enterprise feature")]
     Enterprise(&'static str),
+    /// An object that controls access has an unknown field.
+    #[error("json: unknown field {0:?}")]
+    Unknown(String),
     /// A value has the wrong type.
     #[error("json: cannot unmarshal {found} into Go {field_path} of type {expected}")]
     Kind {
@@ -124,6 +130,12 @@ pub fn decode<T: DeserializeOwned>(body: &[u8], shape: &'static Struct) -> Resul
     Ok(serde_json::from_value(value)?)
 }
 
+/// Decodes a body with a schema. Unknown fields are errors.
+pub fn decode_strictly<T: DeserializeOwned>(body: &[u8], shape: &'static Struct) -> Result<T, DecodeError> {
+    let value = FieldPath { is_strict: true, ..FieldPath::default() }.object(parse(body)?, shape)?;
+    Ok(serde_json::from_value(value)?)
+}
+
 /// Decodes a body that does not have to be an object. `null` is decoded as JSON's null.
 pub fn decode_shape<T: DeserializeOwned>(body: &[u8], shape: &'static Shape) -> Result<T, DecodeError> {
     let value = FieldPath::default().value(parse(body)?, shape)?;
@@ -143,6 +155,8 @@ struct FieldPath {
     path: Vec<&'static str>,
     /// True if this is inside an opaque object, in which the path does not change.
     frozen: bool,
+    /// True if unknown fields are errors.
+    is_strict: bool,
 }
 
 impl FieldPath {
@@ -156,6 +170,9 @@ impl FieldPath {
         for (name, value) in pairs {
             let Some(field) = shape.find(&name) else {
                 check_tenancy(&name, &value)?;
+                if self.is_strict && !TENANCY_FIELDS.iter().any(|unit| unit.eq_ignore_ascii_case(&name)) {
+                    return Err(DecodeError::Unknown(name.chars().take(UNKNOWN_FIELD_BYTES_MAX).collect()));
+                }
                 warn_once(shape.type_name, &name);
                 continue;
             };
@@ -251,7 +268,7 @@ impl FieldPath {
 
 /// Rejects namespaces and partitions other than the default one, because the request would affect the wrong object.
 fn check_tenancy(name: &str, value: &Node<'_>) -> Result<(), DecodeError> {
-    let Some(unit) = ["Namespace", "Partition"].into_iter().find(|unit| unit.eq_ignore_ascii_case(name)) else {
+    let Some(unit) = TENANCY_FIELDS.into_iter().find(|unit| unit.eq_ignore_ascii_case(name)) else {
         return Ok(());
     };
     match value {
@@ -270,7 +287,7 @@ pub fn is_default_tenancy(name: &str) -> bool {
 /// Logs an ignored field when it is first seen. Stops at [`UNKNOWN_FIELDS_MAX`] names, which limits the memory use.
 fn warn_once(object: &'static str, field: &str) {
     static SEEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    if field.len() > UNKNOWN_FIELD_BYTES_MAX || ["Namespace", "Partition"].contains(&field) {
+    if field.len() > UNKNOWN_FIELD_BYTES_MAX || TENANCY_FIELDS.contains(&field) {
         return;
     }
     let mut seen = SEEN.lock().unwrap_or_else(PoisonError::into_inner);

@@ -294,7 +294,8 @@ impl Call<'_> {
 
     /// Reads the body, up to [`BODY_BYTES_MAX`].
     pub async fn take_body(&mut self) -> Result<Bytes, Failure> {
-        self.take_body_within(BODY_BYTES_MAX, |size, max| {
+        let configured = self.state.limits.configured.body_bytes.unwrap_or(BODY_BYTES_MAX);
+        self.take_body_within(configured.min(BODY_BYTES_MAX), |size, max| {
             format!("Request body({size} bytes) too large, max size: {max} bytes.")
         })
         .await
@@ -318,7 +319,8 @@ impl Call<'_> {
         }
         let mut body = self.take_stream();
         let mut whole = BodyBuffer::default();
-        while let Some(frame) = next_frame(&mut body).await? {
+        let deadline = self.state.limits.configured.read_timeout.map(|timeout| tokio::time::Instant::now() + timeout);
+        while let Some(frame) = next_frame_before(&mut body, deadline).await? {
             if whole.len() + frame.len() > max {
                 // The amount received beyond the limit is arbitrary, so the message contains the limit plus one.
                 return Err(refuse(max as u64 + 1));
@@ -364,6 +366,13 @@ impl BodyBuffer {
     fn into_bytes(self) -> Bytes {
         self.first.unwrap_or_else(|| self.joined.freeze())
     }
+}
+
+async fn next_frame_before(body: &mut Body, deadline: Option<tokio::time::Instant>) -> Result<Option<Bytes>, Failure> {
+    let Some(deadline) = deadline else { return next_frame(body).await };
+    let text = "the request body took longer than http_config.read_timeout";
+    let frame = Box::pin(tokio::time::timeout_at(deadline, next_frame(body))).await;
+    frame.map_err(|_| Failure::new(StatusCode::REQUEST_TIMEOUT, text).closing())?
 }
 
 /// Returns the next chunk of a body, or `None` at its end.

@@ -15,6 +15,8 @@ pub const TXN_OPERATIONS_MAX: usize = 8192;
 pub const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Maximum size of the request line and headers in bytes, which also limits the length of a key.
 pub const HEAD_BYTES_MAX: usize = 128 * 1024;
+/// Bounds of `http_config.max_header_bytes`. The HTTP library needs a buffer of at least 8 KiB.
+pub const HEAD_BYTES_BOUNDS: (usize, usize) = (8 * 1024, 1024 * 1024);
 /// Maximum number of open connections.
 pub const CONNECTIONS_MAX: usize = 20_000;
 /// Timeout for a request head and for idle connections. It is greater than the 90 seconds after which Go clients close
@@ -67,6 +69,8 @@ pub struct Limits {
     pub txn_bytes_max: usize,
     /// Maximum number of operations in a transaction.
     pub txn_operations_max: usize,
+    /// Sizes and times that replace the built-in ones.
+    pub configured: config::HttpLimits,
     /// Default wait time of a blocking query.
     pub wait_default: Duration,
     /// Maximum wait time of a blocking query.
@@ -79,6 +83,7 @@ impl Default for Limits {
             kv_value_bytes_max: KV_VALUE_BYTES_MAX,
             txn_bytes_max: TXN_BYTES_MAX,
             txn_operations_max: TXN_OPERATIONS_MAX,
+            configured: config::HttpLimits::default(),
             wait_default: WAIT_DEFAULT,
             wait_max: WAIT_MAX,
         }

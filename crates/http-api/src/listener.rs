@@ -9,7 +9,8 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use backend::connection_limit::ConnectionLimiter;
-use futures::future::BoxFuture;
+use futures::TryFutureExt as _;
+use futures::future::{BoxFuture, Either};
 use http::{HeaderValue, Request, Uri};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -19,13 +20,16 @@ use rpc::tls::AgentTls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::Service;
 
 use super::extract::Client;
 use super::limits::{
-    ACCEPT_PAUSE, CONNECTIONS_MAX, HEAD_BYTES_MAX, HEAD_WAIT, LINGER_BYTES_MAX, LINGER_WAIT, STOP_WAIT,
+    ACCEPT_PAUSE, CONNECTIONS_MAX, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT, LINGER_BYTES_MAX, LINGER_WAIT,
+    STOP_WAIT,
 };
 use super::sockets::{Accepted, Listener, OpenListener, Wire};
 use super::{HttpState, dispatch};
@@ -42,9 +46,10 @@ pub fn serve(
     stop: CancellationToken,
 ) -> BoxFuture<'static, io::Result<()>> {
     Box::pin(async move {
+        let configured = state.limits.configured;
         let router = Router::new().fallback(dispatch::handle).with_state(state);
-        let waits = Timeouts { head: HEAD_WAIT, stop: STOP_WAIT };
-        Server::new(router, limiter, waits, stop).run(listeners).await
+        let waits = Timeouts { head: configured.head_timeout.unwrap_or(HEAD_WAIT), stop: STOP_WAIT };
+        Server { configured, ..Server::new(router, limiter, waits, stop) }.run(listeners).await
     })
 }
 
@@ -63,6 +68,7 @@ struct Server {
     connections: Arc<Semaphore>,
     limiter: Arc<ConnectionLimiter>,
     waits: Timeouts,
+    configured: config::HttpLimits,
     tasks: TaskTracker,
     /// Stops accepting connections and waits for requests in progress.
     stop: CancellationToken,
@@ -77,6 +83,7 @@ impl Server {
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             limiter,
             waits,
+            configured: config::HttpLimits::default(),
             tasks: TaskTracker::new(),
             stop,
             cut: CancellationToken::new(),
@@ -159,7 +166,9 @@ impl Server {
     }
 
     async fn serve_connection<S: Wire>(&self, stream: S, peer: Option<SocketAddr>) {
-        let router = self.router.clone();
+        let (router, write_timeout) = (self.router.clone(), self.configured.write_timeout);
+        let (least, most) = HEAD_BYTES_BOUNDS;
+        let head_bytes = self.configured.head_bytes.map_or(HEAD_BYTES_MAX, |bytes| bytes.clamp(least, most));
         let service = service_fn(move |mut request: Request<Incoming>| {
             if let Some(peer) = peer {
                 request.extensions_mut().insert(Client(peer.ip()));
@@ -168,12 +177,17 @@ impl Server {
                 detach(&mut request);
             }
             let mut router = router.clone();
-            router.call(request.map(Body::new))
+            let response = router.call(request.map(Body::new));
+            // An error closes the connection.
+            match write_timeout {
+                None => Either::Left(response.map_err(|never| -> Elapsed { match never {} })),
+                Some(limit) => Either::Right(Box::pin(timeout(limit, response)).map_ok(|Ok(response)| response)),
+            }
         });
         let mut connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(self.waits.head)
-            .max_buf_size(HEAD_BYTES_MAX)
+            .max_buf_size(head_bytes)
             .title_case_headers(true)
             .serve_connection(TokioIo::new(stream), service);
         let result = tokio::select! {

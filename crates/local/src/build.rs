@@ -77,7 +77,10 @@ pub fn build_service_as(spec: &ServiceSpec, rules: Rules) -> Result<NodeService,
     };
     let mut problems = service.mesh_problems(spec.sidecar().is_some());
     problems.extend(sidecar::problems(spec));
-    if rules == Rules::All && !problems.is_empty() {
+    if rules == Rules::OfSidecars {
+        problems = Vec::from_iter(model::protection::proxy_refusal(&service.proxy));
+    }
+    if !problems.is_empty() {
         return Err(LocalError::InvalidProxy(problems));
     }
     add_address_tags(&mut service);

@@ -7,7 +7,8 @@ use crate::Json;
 type Fields = Map<String, Json>;
 
 /// Fields of `service-defaults` that become values of the proxy's `Config`, with their names there.
-const INBOUND: [(&str, &str); 5] = [
+const INBOUND: [(&str, &str); 6] = [
+    ("MaxRequestHeadersKB", "max_request_headers_kb"),
     ("Protocol", "protocol"),
     ("MaxInboundConnections", "max_inbound_connections"),
     ("LocalConnectTimeoutMs", "local_connect_timeout_ms"),
@@ -39,10 +40,20 @@ pub fn merge_central_config(proxy: &Json, service: Option<&Fields>, global: Opti
         config.sort_keys();
         proxy.insert("Config".to_owned(), Json::Object(config));
     }
-    for field in ["MeshGateway", "Expose", "AccessLogs", "EnvoyExtensions"] {
+    for field in ["MeshGateway", "Expose", "AccessLogs", "RateLimits"] {
         let set = |fields: &Fields| fields.get(field).filter(|value| !is_empty(value)).cloned();
         let found = set(&proxy).or_else(|| set(service?)).or_else(|| set(global?));
         proxy.extend(found.map(|found| (field.to_owned(), found)));
+    }
+    // Extensions add up, so that a service cannot remove those of the whole mesh.
+    let mut extensions: Vec<Json> = Vec::new();
+    for fields in [global, service, Some(&proxy)].into_iter().flatten() {
+        let own = fields.get("EnvoyExtensions").and_then(Json::as_array).into_iter().flatten();
+        let new: Vec<Json> = own.filter(|extension| !extensions.contains(extension)).cloned().collect();
+        extensions.extend(new);
+    }
+    if !extensions.is_empty() {
+        proxy.insert("EnvoyExtensions".to_owned(), extensions.into());
     }
     if let Some(defaults) = service.and_then(|service| service.get("UpstreamConfig")) {
         for upstream in proxy.get_mut("Upstreams").and_then(Json::as_array_mut).into_iter().flatten() {
@@ -54,9 +65,9 @@ pub fn merge_central_config(proxy: &Json, service: Option<&Fields>, global: Opti
 
 fn merge_upstream(upstream: &mut Json, defaults: &Json) {
     let Some(upstream) = upstream.as_object_mut() else { return };
-    let name = upstream.get("DestinationName").cloned().unwrap_or_default();
+    let name = upstream.get("DestinationName").and_then(Json::as_str).unwrap_or_default().to_owned();
     let overrides = defaults.get("Overrides").and_then(Json::as_array).into_iter().flatten();
-    let own = overrides.filter(|own| own.get("Name") == Some(&name));
+    let own = overrides.filter(|own| own["Name"].as_str().is_some_and(|own| crate::same_name(own, &name)));
     let mut config = Map::new();
     for fields in defaults.get("Defaults").into_iter().chain(own).filter_map(Json::as_object) {
         config.extend(renamed(fields, &OUTBOUND));
@@ -65,6 +76,22 @@ fn merge_upstream(upstream: &mut Json, defaults: &Json) {
     if !config.is_empty() {
         upstream.insert("Config".to_owned(), Json::Object(config));
     }
+}
+
+/// Returns the `RequestHeaders` and `ResponseHeaders` of two splits that apply one after the other; null for none.
+#[must_use]
+pub fn merge_header_changes(first: &Json, second: &Json) -> Json {
+    let mut merged = Json::Null;
+    for (split, field) in [first, second].into_iter().flat_map(|it| [(it, "RequestHeaders"), (it, "ResponseHeaders")]) {
+        for (way, headers) in split[field].as_object().into_iter().flatten() {
+            match (&mut merged[field][way], headers.clone()) {
+                (Json::Array(all), Json::Array(more)) => all.extend(more),
+                (Json::Object(all), Json::Object(more)) => all.extend(more),
+                (empty, headers) => *empty = headers,
+            }
+        }
+    }
+    merged
 }
 
 fn renamed<'a>(fields: &'a Fields, names: &'a [(&str, &str)]) -> impl Iterator<Item = (String, Json)> + 'a {

@@ -57,6 +57,8 @@ pub struct ChainRoute {
 pub struct ChainSplit {
     /// Percent.
     pub weight: f64,
+    /// Changes of headers; null for none.
+    pub definition: Json,
     /// ID of the next node.
     pub next_node: String,
 }

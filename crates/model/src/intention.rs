@@ -9,6 +9,35 @@ pub const WILDCARD: &str = "*";
 /// Namespace of all services. Intentions may specify other namespaces, which match nothing.
 pub const DEFAULT_NAMESPACE: &str = "default";
 
+/// Returns whether two names mean the same service or node. The catalog, ACLs, certificates and intentions all ignore case.
+#[must_use]
+pub fn same_name(one: &str, other: &str) -> bool {
+    if one.is_ascii() && other.is_ascii() {
+        return one.eq_ignore_ascii_case(other);
+    }
+    one.to_lowercase() == other.to_lowercase()
+}
+
+/// Returns the name of a service in the form `[namespace/]name`, in which a slash in the name cannot be misread.
+#[must_use]
+pub fn qualified_name(service: &str) -> String {
+    if service.contains('/') { format!("{DEFAULT_NAMESPACE}/{service}") } else { service.to_owned() }
+}
+
+/// Splits `[namespace/]name`. Only a name in the default namespace can contain a slash.
+///
+/// # Errors
+/// Returns the message for the client.
+pub fn split_name(text: &str) -> Result<(&str, &str), String> {
+    match text.split_once('/') {
+        None => Ok((DEFAULT_NAMESPACE, text)),
+        Some((namespace, name)) if namespace != DEFAULT_NAMESPACE && name.contains('/') => {
+            Err(format!("name \"{text}\" is invalid: input can contain at most one '/'"))
+        }
+        Some(parts) => Ok(parts),
+    }
+}
+
 /// Intention, in the format of `/v1/connect/intentions`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -35,6 +64,9 @@ pub struct Intention {
     /// Permissions for single requests; `null` for none.
     #[serde(skip_serializing_if = "Json::is_null")]
     pub permissions: Json,
+    /// JWT that the destination's entry requires of all callers; `null` for none.
+    #[serde(rename = "JWT", skip_serializing_if = "Json::is_null")]
+    pub jwt: Json,
     /// Proxies only count and log what it would change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
@@ -90,14 +122,36 @@ impl Intention {
             let ((ns, name), (other_ns, other_name)) = (self.end(*side), other.end(*side));
             ns.eq_ignore_ascii_case(other_ns) && name.eq_ignore_ascii_case(other_name)
         }) && self.source_peer == other.source_peer
+            && self.source_sameness_group == other.source_sameness_group
     }
 
     /// Returns whether one side matches a namespace and a name.
     #[must_use]
     pub fn covers(&self, side: IntentionSide, ns: &str, name: &str) -> bool {
         let (own_ns, own_name) = self.end(side);
-        let fits = |own: &str, other: &str| own == WILDCARD || own.eq_ignore_ascii_case(other);
+        let fits = |own: &str, other: &str| own == WILDCARD || same_name(own, other);
         fits(own_ns, ns) && fits(own_name, name)
+    }
+
+    /// Returns the intentions that decide about callers of this mesh, in order, from those that match a destination. What
+    /// cannot be enforced never allows. Dry runs are included if they are given.
+    #[must_use]
+    pub fn effective(mut matching: Vec<Self>) -> Vec<Self> {
+        // A JWT applies to the whole entry, and an intention for a service precedes one for its sameness group.
+        matching.sort_by_key(|it| {
+            (it.destination_name == WILDCARD, it.jwt.is_null(), -it.precedence, !it.source_sameness_group.is_empty())
+        });
+        let denying = |intention: Self| Self { action: "deny".to_owned(), permissions: Json::Null, ..intention };
+        let effective = |intention: Self| match intention {
+            // A JWT cannot be checked.
+            it if !it.jwt.is_null() => Some(denying(Self { source_name: WILDCARD.to_owned(), ..it })),
+            // Services of other clusters do not have certificates of this mesh.
+            it if !it.source_peer.is_empty() => None,
+            it if it.source_sameness_group.is_empty() => Some(it),
+            // The group may or may not include this cluster.
+            it => (!it.allows()).then(|| denying(it)),
+        };
+        matching.into_iter().filter_map(effective).collect()
     }
 
     /// Returns the precedence: exact names precede wildcards, and the destination is compared first.
@@ -163,5 +217,25 @@ mod tests {
         assert_eq!(rank(exact, any_name), 6);
         assert_eq!(rank(any_name, any_name), 5);
         assert_eq!(rank(any, any), 1);
+    }
+
+    #[test]
+    fn intentions_that_cannot_be_enforced_never_allow() {
+        let effective = |fields: Json| -> Vec<String> {
+            let mut entry = Intention { destination_name: "db".to_owned(), ..Intention::default() }.new_entry();
+            entry.fields = fields.as_object().cloned().unwrap_or_default();
+            Intention::effective(entry.intentions())
+                .iter()
+                .map(|it| format!("{} {}", it.action, it.source_name))
+                .collect()
+        };
+        let jwt = serde_json::json!({"Providers": [{"Name": "login"}]});
+        let with_jwt = serde_json::json!({"JWT": jwt, "Sources": [{"Name": "web", "Action": "allow", "DryRun": true}]});
+        assert_eq!(effective(with_jwt), ["deny *"]);
+        let groups = serde_json::json!({"Sources": [
+            {"Name": "a", "SamenessGroup": "g", "Action": "allow"}, {"Name": "b", "SamenessGroup": "g", "Action": "deny"},
+            {"Name": "c", "Peer": "p", "Action": "allow"}, {"Name": "b", "Action": "allow"},
+        ]});
+        assert_eq!(effective(groups), ["allow b", "deny b"]);
     }
 }

@@ -32,6 +32,7 @@ mod operator;
 mod peering;
 mod port;
 mod prepared_query;
+pub mod protection;
 mod proxy;
 mod quote;
 mod register;
@@ -54,7 +55,7 @@ pub use autopilot::{
     AutopilotChange, AutopilotConfig, AutopilotHealth, AutopilotState, ServerHealth, ServerState, ServiceUsage,
 };
 pub use base64::{decode_base64, encode_base64};
-pub use central_config::merge_central_config;
+pub use central_config::{merge_central_config, merge_header_changes};
 pub use check::{CheckDefinition, HealthCheck, SERF_CHECK_ID, SERF_CHECK_NAME, Status, UnknownStatus};
 pub use config_entry::{ConfigEntry, EntryKind, UnknownEntryKind};
 pub use coordinate::{Coordinate, DatacenterCoordinates, NodeCoordinate};
@@ -68,7 +69,7 @@ pub use gateway::{
 };
 pub use hex::hex;
 pub use ids::{CheckId, Key, NodeId, NodeName, ServerId, ServiceId, ServiceName, SessionId, Token};
-pub use intention::{DEFAULT_NAMESPACE, Intention, IntentionSide, WILDCARD};
+pub use intention::{DEFAULT_NAMESPACE, Intention, IntentionSide, WILDCARD, qualified_name, same_name, split_name};
 pub use json::{Blob, Json, to_json};
 pub use kv::{KvChange, KvCopy, KvEntry, KvSince, KvVerb, TimedKvEntry};
 pub use kv_history::{KvHistoryLimits, KvVersion};

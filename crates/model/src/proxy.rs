@@ -190,6 +190,7 @@ impl NodeService {
         if self.is_gateway() {
             self.gateway_problems(&proxy, has_sidecar, &mut problems);
         }
+        problems.extend(crate::protection::proxy_refusal(&self.proxy));
         problems
     }
 

@@ -88,7 +88,9 @@ impl ConfigEntry {
     pub fn intentions(&self) -> Vec<Intention> {
         let meta = self.fields.get("Meta").and_then(|meta| TextMap::deserialize(meta).ok()).unwrap_or_default();
         let time = |text: String| if text.is_empty() { NO_TIME.to_owned() } else { text };
+        let jwt = self.fields.get("JWT").filter(|jwt| crate::protection::is_set(jwt)).cloned().unwrap_or_default();
         let intention = |source: IntentionSource| Intention {
+            jwt: jwt.clone(),
             meta: if source.legacy_id.is_empty() { meta.clone() } else { source.legacy_meta },
             id: source.legacy_id,
             description: source.description,
@@ -101,7 +103,7 @@ impl ConfigEntry {
             source_type: source.kind,
             action: source.action,
             permissions: source.permissions,
-            dry_run: source.dry_run,
+            dry_run: source.dry_run && jwt.is_null(),
             precedence: source.precedence,
             created_at: time(source.legacy_create_time),
             updated_at: time(source.legacy_update_time),

@@ -22,9 +22,9 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use client::Client;
-use proxy::Identity;
 use proxy::follow::{Resource, follow};
 use proxy::metrics::Metrics;
+use proxy::{CentralConfig, Identity};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -38,6 +38,7 @@ use sockets::Sockets;
 /// State that all pods share.
 struct NodeProxy {
     client: Client,
+    central: CentralConfig,
     sockets: Sockets,
     pods: RwLock<Arc<Pods>>,
     /// Services of the pods on this node.
@@ -57,7 +58,9 @@ impl NodeProxy {
     /// Returns a service that pods of this node represent.
     fn identity(&self, service: &str) -> Arc<Identity> {
         let mut identities = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(identities.entry(service.to_owned()).or_insert_with(|| Identity::new(&self.client, service)))
+        Arc::clone(
+            identities.entry(service.to_owned()).or_insert_with(|| Identity::new(&self.client, service, &self.central)),
+        )
     }
 
     /// Drops the certificates of other services than these.
@@ -83,6 +86,7 @@ pub async fn run(client: Client, node: &str, helper: &Path, metrics: Arc<Metrics
     let Lifecycle { ready, stop, grace } = lifecycle;
     let shared = Arc::new(NodeProxy {
         client: client.clone(),
+        central: CentralConfig::follow(&client, None),
         sockets: Sockets::new(helper),
         pods: RwLock::default(),
         identities: Mutex::default(),

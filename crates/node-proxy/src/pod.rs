@@ -137,6 +137,7 @@ impl PodProxy {
         instances: Vec<proxy::Instance>,
     ) -> Result<(), String> {
         let service = instances.first().map(|instance| instance.service.clone()).unwrap_or_default();
+        let _permit = self.identity.protections().admit_call(&service).await?;
         let monitor = self.monitor(Purpose::Upstream { service, datacenter: String::new() });
         let candidates = Candidates::in_random_order(instances, CONNECT_TIMEOUT);
         let dial = |address: String| {
@@ -148,6 +149,7 @@ impl PodProxy {
 
     /// Connects to a destination outside of the mesh, unchanged.
     async fn pass(&self, mut stream: TcpStream, destination: SocketAddrV4) -> io::Result<()> {
+        self.identity.protections().check_outside().await.map_err(io::Error::other)?;
         let mut connected = self.connect(destination).await?;
         stream.set_nodelay(true)?;
         connected.set_nodelay(true)?;

@@ -13,10 +13,12 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::central::CentralConfig;
 use crate::certificates::{Certificates, Tls, peer};
 use crate::instances::Instance;
 use crate::intentions::{Admission, Intentions};
 use crate::limits::HANDSHAKE_TIMEOUT;
+use crate::protections::{Permit, Protections};
 use crate::tunnel::tune;
 
 /// A service of the mesh. It is kept current until it is dropped.
@@ -24,6 +26,7 @@ pub struct Identity {
     service: String,
     certificates: Certificates,
     intentions: Arc<Intentions>,
+    protections: Protections,
     _tasks: [AbortOnDropHandle<()>; 2],
 }
 
@@ -38,6 +41,7 @@ pub struct Accepted {
     /// Server name that the caller requested.
     pub server_name: String,
     admission: Admission,
+    _permit: Permit,
 }
 
 /// Reason why a connection was not accepted.
@@ -62,18 +66,25 @@ pub enum Refusal {
 impl Identity {
     /// Represents a service. The certificate is requested from the agent.
     #[must_use]
-    pub fn new(client: &Client, service: &str) -> Arc<Self> {
-        let (certificates, renewal) = Certificates::follow(client.clone(), service.to_owned());
+    pub fn new(client: &Client, service: &str, central: &CentralConfig) -> Arc<Self> {
+        let (certificates, renewal) = Certificates::follow(client.clone(), service.to_owned(), central.clone());
+        let protections = Protections::new(service, central.clone());
         let intentions = Intentions::new(client.clone(), service.to_owned());
         let changes = Arc::clone(&intentions).follow();
         let tasks = [tokio::spawn(renewal), tokio::spawn(changes)].map(AbortOnDropHandle::new);
-        Arc::new(Self { service: service.to_owned(), certificates, intentions, _tasks: tasks })
+        Arc::new(Self { service: service.to_owned(), certificates, intentions, protections, _tasks: tasks })
     }
 
     /// Returns the name of the service.
     #[must_use]
     pub fn service(&self) -> &str {
         &self.service
+    }
+
+    /// Returns the settings that protect the service.
+    #[must_use]
+    pub fn protections(&self) -> &Protections {
+        &self.protections
     }
 
     async fn tls(&self) -> Result<Arc<Tls>, String> {
@@ -87,7 +98,8 @@ impl Identity {
     pub async fn accept(&self, stream: TcpStream) -> Result<Accepted, Refusal> {
         tune(&stream).map_err(|error| Refusal::Failed(error.to_string()))?;
         let tls = self.tls().await.map_err(Refusal::Failed)?;
-        let accepted = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(Arc::clone(&tls.server)).accept(stream)).await;
+        let config = tls.server.clone().map_err(Refusal::Failed)?;
+        let accepted = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(stream)).await;
         let stream = match accepted {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) if error.kind() == ErrorKind::UnexpectedEof => return Err(Refusal::Closed),
@@ -103,7 +115,15 @@ impl Identity {
         let service = &self.service;
         match self.intentions.admit(&caller).await {
             Ok(Some(admission)) => {
-                Ok(Accepted { stream, caller: caller.uri, service: caller.service, server_name, admission })
+                let permit = self.protections.admit_caller().await.map_err(Refusal::Failed)?;
+                Ok(Accepted {
+                    stream,
+                    caller: caller.uri,
+                    service: caller.service,
+                    server_name,
+                    admission,
+                    _permit: permit,
+                })
             }
             Ok(None) => Err(Refusal::Denied { caller: caller.service, service: service.clone() }),
             Err(error) => Err(Refusal::Failed(format!(
@@ -121,11 +141,11 @@ impl Identity {
         tune(&stream).map_err(|error| error.to_string())?;
         let tls = self.tls().await?;
         let name = server_name(&instance.server_name, &tls.trust_domain)?;
-        let connecting = TlsConnector::from(Arc::clone(&tls.client)).connect(name, stream);
+        let connecting = TlsConnector::from(tls.client.clone()?).connect(name, stream);
         let connected = timeout(HANDSHAKE_TIMEOUT, connecting).await;
         let stream = connected.map_err(|_| "the TLS handshake timed out")?.map_err(|error| format!("TLS: {error}"))?;
         let presented = peer(stream.get_ref().1.peer_certificates())?;
-        if presented.trust_domain != tls.trust_domain || !presented.service.eq_ignore_ascii_case(&instance.service) {
+        if presented.trust_domain != tls.trust_domain || !model::same_name(&presented.service, &instance.service) {
             return Err(format!("it is {}, not {}", presented.uri, instance.service));
         }
         Ok(stream)

@@ -95,7 +95,8 @@ impl Intentions {
 
     /// Decides again when intentions change. Never ends.
     pub(crate) async fn follow(self: Arc<Self>) {
-        let parameters = [("by", "destination"), ("name", self.service.as_str())];
+        let name = model::qualified_name(&self.service);
+        let parameters = [("by", "destination"), ("name", name.as_str())];
         let path = "/v1/connect/intentions/match";
         let resource = Resource { path, name: "", parameters: &parameters, datacenter: "" };
         let changes = follow(&self.client, resource, |_| {

@@ -8,6 +8,7 @@
 
 mod accept;
 mod access_log;
+mod central;
 mod certificates;
 mod chain;
 pub mod follow;
@@ -21,6 +22,7 @@ pub mod login;
 pub mod metrics;
 mod monitor;
 pub mod outbound;
+mod protections;
 pub mod registration;
 mod server_name;
 mod settings;
@@ -40,9 +42,11 @@ use tokio_util::task::TaskTracker;
 
 pub use accept::accept;
 pub use access_log::{AccessLog, AccessLogSettings};
+pub use central::CentralConfig;
 pub use identity::{Identity, Refusal};
 pub use instances::{Candidates, Instance};
 pub use monitor::Monitor;
+pub use protections::{Permit, Protections};
 pub use settings::{Inbound, Listener, ProxyConfig, Upstream, UpstreamKind, join};
 
 pub use tunnel::splice;
@@ -95,7 +99,7 @@ pub async fn run(
     let Some(datacenter) = stop.run_until_cancelled(datacenter).await else { return Ok(()) };
     let connections = TaskTracker::new();
     let proxy = Arc::new(Proxy {
-        identity: Identity::new(&client, &service),
+        identity: Identity::new(&client, &service, &CentralConfig::follow(&client, Some(&service))),
         client,
         datacenter,
         metrics: Arc::default(),
@@ -105,7 +109,9 @@ pub async fn run(
     let mut running: HashMap<Listener, RunningListener> = HashMap::new();
     let mut is_first = true;
     loop {
-        let wanted = settings.borrow_and_update().listeners();
+        let current = settings.borrow_and_update().clone();
+        let wanted = current.listeners();
+        proxy.identity.protections().set_registered(current.registered);
         let outdated: Vec<_> = running.extract_if(|listener, _| !wanted.contains(listener)).collect();
         for (listener, RunningListener { stop, task }) in outdated {
             stop.cancel();

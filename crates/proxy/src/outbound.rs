@@ -28,6 +28,10 @@ pub(crate) async fn serve(proxy: Arc<Proxy>, socket: TcpListener, upstream: Upst
         let (identity, monitor) = (Arc::clone(&proxy.identity), monitor.clone());
         let (instances, name) = (Arc::clone(&instances), Arc::clone(&name));
         async move {
+            let _permit = match identity.protections().admit_call(&name).await {
+                Ok(permit) => permit,
+                Err(cause) => return tracing::warn!(target: "agent::proxy", upstream = &*name, cause, "refused a call"),
+            };
             let candidates = instances.candidates().await;
             let dial = TcpStream::connect::<String>;
             let eject = |address: &str| instances.eject(address);

@@ -1,5 +1,6 @@
 //! The registration of a proxy with its agent.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Client, Method};
@@ -86,25 +87,27 @@ pub async fn with_defaults(client: &Client, mut registration: Json) -> Result<Js
 /// # Errors
 /// Fails when the proxy does not exist or requires features of Envoy.
 pub async fn settings_of(client: &Client, id: &str) -> Result<watch::Receiver<ProxyConfig>, String> {
-    let registration = read(client, id, "").await?;
-    let (sender, receiver) = watch::channel(ProxyConfig::of_registration(&registration)?);
+    let (registration, registered) = read(client, id, "").await?;
+    let (sender, receiver) = watch::channel(ProxyConfig { registered, ..ProxyConfig::of_registration(&registration)? });
     let (client, id) = (client.clone(), id.to_owned());
     tokio::spawn(async move {
         let mut hash = registration["ContentHash"].as_str().unwrap_or_default().to_owned();
         let mut failures = 0;
         while !sender.is_closed() {
             match read(&client, &id, &hash).await {
-                Ok(registration) => {
+                Ok((registration, registered)) => {
                     failures = 0;
                     registration["ContentHash"].as_str().unwrap_or_default().clone_into(&mut hash);
-                    match ProxyConfig::of_registration(&registration) {
-                        Ok(settings) => drop(sender.send_if_modified(|current| {
-                            let is_new = *current != settings;
-                            *current = settings;
-                            is_new
-                        })),
-                        Err(cause) => tracing::error!(target: "agent::proxy", cause, "keeping the previous settings"),
-                    }
+                    let settings = ProxyConfig::of_registration(&registration).unwrap_or_else(|cause| {
+                        tracing::error!(target: "agent::proxy", cause, "keeping the previous listeners");
+                        sender.borrow().clone()
+                    });
+                    let settings = ProxyConfig { registered, ..settings };
+                    sender.send_if_modified(|current| {
+                        let is_new = *current != settings;
+                        *current = settings;
+                        is_new
+                    });
                 }
                 Err(cause) => {
                     failures += 1;
@@ -117,15 +120,18 @@ pub async fn settings_of(client: &Client, id: &str) -> Result<watch::Receiver<Pr
     Ok(receiver)
 }
 
-/// Reads a registration; waits for another one than that with this hash.
-async fn read(client: &Client, id: &str, hash: &str) -> Result<Json, String> {
+/// Reads a registration; waits for another one than that with this hash. Returns it with central configuration, and its
+/// `Proxy` without.
+async fn read(client: &Client, id: &str, hash: &str) -> Result<(Json, Arc<Json>), String> {
     let parameters = [("hash", hash), ("wait", "60s")];
     let parameters = if hash.is_empty() { &[][..] } else { &parameters[..] };
     // The agent answers within the wait.
     let client = client.clone().with_timeout(Duration::from_secs(90));
     let found = client.read("/v1/agent/service", id, parameters, &client::QueryOptions::default()).await;
     let found = found.map_err(|error| error.to_string())?.rows;
-    with_defaults(&client, found.ok_or_else(|| format!("the agent has no service with the ID {id:?}"))?).await
+    let found = found.ok_or_else(|| format!("the agent has no service with the ID {id:?}"))?;
+    let registered = Arc::new(found["Proxy"].clone());
+    Ok((with_defaults(&client, found).await?, registered))
 }
 
 /// A proxy that registers itself.

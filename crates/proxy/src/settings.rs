@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use model::{Json, ProxySettings};
 use serde::Deserialize as _;
@@ -28,6 +29,8 @@ pub struct ProxyConfig {
     pub metrics: Option<String>,
     /// Access log. It does not change while the proxy runs.
     pub access_logs: AccessLogSettings,
+    /// `Proxy` of its registration, without central configuration.
+    pub registered: Arc<Json>,
 }
 
 /// Listener for connections of other proxies.

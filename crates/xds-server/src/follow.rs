@@ -304,7 +304,7 @@ fn sorted(result: Bytes) -> Bytes {
 }
 
 fn intentions_of(service: &str) -> MeshQuery {
-    MeshQuery::IntentionMatch { side: IntentionSide::Destination, names: vec![service.to_owned()] }
+    MeshQuery::IntentionMatch { side: IntentionSide::Destination, names: vec![model::qualified_name(service)] }
 }
 
 fn chain_query(chain: &ChainKey) -> MeshQuery {

@@ -32,6 +32,8 @@ struct Stream {
     session: Session,
     followers: Followers,
     is_complete: bool,
+    /// Traffic that is denied because of a setting, as far as it was logged.
+    blocked: Vec<(String, String)>,
 }
 
 async fn run(
@@ -84,7 +86,7 @@ impl Stream {
     fn new(shared: Arc<Shared>, token: Token, proxy: Proxy) -> Self {
         let followers = Followers::new(Arc::clone(&shared), &proxy.identity(), token.clone());
         let (inputs, session) = (Inputs::default(), Session::default());
-        Self { shared, token, proxy, inputs, session, followers, is_complete: false }
+        Self { shared, token, proxy, inputs, session, followers, is_complete: false, blocked: Vec::new() }
     }
 
     /// Checks that the token may represent the service.
@@ -145,6 +147,11 @@ impl Stream {
         }
         let snapshot = Snapshot::new(&self.proxy, &self.inputs);
         let proxy = &self.proxy.service.id;
+        let blocked = snapshot.blocked();
+        for (traffic, setting) in blocked.iter().filter(|blocked| !self.blocked.contains(blocked)) {
+            tracing::error!(target: "agent::xds", %proxy, traffic, setting, "a proxy denies traffic because it cannot enforce a setting; remove the setting");
+        }
+        self.blocked = blocked;
         self.session.respond(|kind| {
             let (resources, errors) = snapshot.resources(kind);
             for (name, error) in errors {

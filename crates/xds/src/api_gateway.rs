@@ -3,11 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use model::{API_GATEWAY, EntryKind, Json};
+use model::protection::{is_set, limit};
+use model::{API_GATEWAY, EntryKind, Json, merge_header_changes};
 use serde_json::json;
 
 use crate::clusters::duration;
-use crate::envoy::{list, text};
+use crate::envoy::{list, text, tls_parameters};
 use crate::gateway::{self, Destination, GatewayListener, ServerTls, Traffic};
 use crate::inputs::InputKey;
 use crate::routes;
@@ -55,47 +56,48 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
     let mut plain: BTreeMap<i64, Vec<&Json>> = BTreeMap::new();
     for listener in list(&gateway, "Listeners") {
         let (Some(port), name) = (listener["Port"].as_i64(), text(listener, "Name")) else { continue };
-        let tls = tls(listener, &gateway);
-        if !is_http(text(listener, "Protocol")) {
+        let (tls, blocked_by) = (tls(listener, &gateway), unsupported_tls(listener, &gateway));
+        let headers_kb_max = limit(listener, "MaxRequestHeadersKB");
+        let (host_names, traffic, blocked_by) = if !is_http(text(listener, "Protocol")) {
             let routes = bound(snapshot, EntryKind::TcpRoute, Some(name));
             let service = routes.first().and_then(|route| list(route, "Services").first());
             let Some(service) = service else { continue };
-            let traffic = Traffic::Connections(text(service, "Name").to_owned());
-            listeners.push(GatewayListener { name: name.to_owned(), port, host_names: Vec::new(), tls, traffic });
-        } else if tls.is_none() {
+            let refused = refusal(&[&gateway, &listener["Override"], &listener["Default"], service]);
+            (Vec::new(), Traffic::Connections(text(service, "Name").to_owned()), blocked_by.or(refused))
+        } else if tls.is_none() && blocked_by.is_none() {
             plain.entry(port).or_default().push(listener);
+            continue;
         } else {
             let host_names = Some(text(listener, "Hostname")).filter(|name| !matches!(*name, "" | "*"));
-            let host_names = host_names.map(str::to_owned).into_iter().collect();
-            let traffic = requests(snapshot, &gateway, &[listener]);
-            listeners.push(GatewayListener { name: name.to_owned(), port, host_names, tls, traffic });
-        }
+            (host_names.map(str::to_owned).into_iter().collect(), requests(snapshot, &gateway, &[listener]), blocked_by)
+        };
+        let name = name.to_owned();
+        listeners.push(GatewayListener { name, port, host_names, tls, traffic, headers_kb_max, blocked_by });
     }
     listeners.extend(plain.into_iter().map(|(port, group)| {
         let name = group.first().map(|listener| text(listener, "Name").to_owned()).unwrap_or_default();
         let traffic = requests(snapshot, &gateway, &group);
-        GatewayListener { name, port, host_names: Vec::new(), tls: None, traffic }
+        let headers_kb_max = group.iter().filter_map(|listener| limit(listener, "MaxRequestHeadersKB")).min();
+        GatewayListener { name, port, host_names: Vec::new(), tls: None, traffic, headers_kb_max, blocked_by: None }
     }));
     listeners
 }
 
 fn tls(listener: &Json, gateway: &Json) -> Option<ServerTls> {
     let own = &listener["TLS"];
-    let certificates: Vec<String> = list(own, "Certificates")
-        .iter()
-        .filter_map(certificate)
-        .map(|(kind, name)| gateway::secret_name(kind, &name))
-        .collect();
-    if list(own, "Certificates").is_empty() && own["SDS"].is_null() {
-        return None;
+    let certificates = list(own, "Certificates").iter().filter_map(certificate);
+    let certificates: Vec<String> = certificates.map(|(kind, name)| gateway::secret_name(kind, &name)).collect();
+    (!certificates.is_empty()).then(|| ServerTls { certificates, parameters: tls_parameters(&[own, &gateway["TLS"]]) })
+}
+
+/// Returns the TLS setting that a listener cannot serve.
+fn unsupported_tls(listener: &Json, gateway: &Json) -> Option<&'static str> {
+    let (own, common) = (&listener["TLS"], &gateway["TLS"]);
+    let has_certificate = tls(listener, gateway).is_some();
+    if !own["SDS"].is_null() || (!has_certificate && !common["SDS"].is_null()) {
+        return Some("TLS.SDS");
     }
-    let mut settings = own.clone();
-    for field in ["MinVersion", "MaxVersion"] {
-        if text(own, field).is_empty() {
-            settings[field] = gateway["TLS"][format!("TLS{field}")].clone();
-        }
-    }
-    Some(ServerTls { certificates, settings })
+    (!has_certificate && (is_set(own) || common["Enabled"] == true)).then_some("TLS without Certificates")
 }
 
 /// Returns the virtual hosts of listeners with one port.
@@ -145,7 +147,7 @@ struct Rule {
 /// Returns the routes of a rule, one for each way to match it.
 fn envoy_routes(snapshot: &Snapshot<'_>, rule: &Json, refused: Option<&'static str>) -> Vec<Rule> {
     let services = list(rule, "Services");
-    let filters = services.iter().map(|service| &service["Filters"]).chain([&rule["Filters"]]);
+    let filters = services.iter().flat_map(|service| [service, &service["Filters"]]).chain([&rule["Filters"]]);
     let refused = refused.or_else(|| refusal(&filters.collect::<Vec<_>>()));
     let (destination, action) = (destination(rule), action(snapshot, services));
     let any = [json!({})];
@@ -166,14 +168,17 @@ fn envoy_routes(snapshot: &Snapshot<'_>, rule: &Json, refused: Option<&'static s
 
 /// Returns why requests are refused: they would need a check that is not done.
 fn refusal(settings: &[&Json]) -> Option<&'static str> {
-    let is_set = |name: &str| {
+    let has = |name: &str| {
         settings.iter().any(|settings| !matches!(&settings[name], Json::Null) && settings[name] != json!([]))
     };
     let has_authorization = settings.iter().any(|settings| settings["ExtAuthz"]["Enabled"] == true);
+    // The gateway's own block is the default of its listeners.
+    let has_certificate_service = settings.iter().any(|it| it["Listeners"].is_null() && !it["TLS"]["SDS"].is_null());
     let causes = [
-        (is_set("JWT"), "this route needs JWT authentication, which is not supported"),
+        (has("JWT"), "this route needs JWT authentication, which is not supported"),
         (has_authorization, "this route needs external authorization, which is not supported"),
-        (is_set("ExtProc"), "this route needs external processing, which is not supported"),
+        (has("ExtProc"), "this route needs external processing, which is not supported"),
+        (has_certificate_service, "this route needs TLS.SDS, which is not supported"),
     ];
     causes.into_iter().find(|(applies, _)| *applies).map(|(_, cause)| cause)
 }
@@ -254,13 +259,13 @@ fn action(snapshot: &Snapshot<'_>, services: &[Json]) -> Option<Json> {
         let upstream = snapshot.upstreams.iter().find(|upstream| upstream.id == text(service, "Name"));
         let Some(chain) = upstream.and_then(|upstream| upstream.chain.as_ref()) else { continue };
         let weight = service["Weight"].as_f64().filter(|weight| *weight > 0.0).unwrap_or(1.0);
-        for (name, share) in routes::shares(chain) {
+        for (name, share, of_split) in routes::shares(chain) {
             let mut cluster = json!({"name": name, "weight": (weight * share * 100.0).round()});
             let changes = json!({
                 "RequestHeaders": header_changes(&service["Filters"]),
                 "ResponseHeaders": header_changes(&service["ResponseFilters"]),
             });
-            routes::add_header_changes(&mut cluster, &changes);
+            routes::add_header_changes(&mut cluster, &merge_header_changes(&changes, &of_split));
             clusters.push(cluster);
         }
     }

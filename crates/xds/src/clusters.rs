@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use connect_ca::Identity;
+use model::protection::limit;
 use model::{ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, ExposedPath, Json, Status};
 use serde::Deserialize as _;
 use serde_json::json;
@@ -45,7 +46,7 @@ pub(crate) fn clusters(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
         let cluster = static_cluster(&exposed_cluster(path), &address("127.0.0.1", path.local_path_port));
         clusters.push(with_protocol(cluster, &path.protocol));
     }
-    clusters.extend(target_clusters(snapshot).iter().map(target_cluster));
+    clusters.extend(target_clusters(snapshot).iter().map(|target| target_cluster(snapshot, target)));
     let mut names = BTreeSet::new();
     for chain in snapshot.upstreams.iter().filter_map(|upstream| upstream.chain.as_ref()) {
         for resolver in chain.nodes.values().filter_map(|node| node.resolver.as_ref()) {
@@ -72,7 +73,7 @@ fn local_service(snapshot: &Snapshot<'_>) -> Json {
     if let Some(timeout) = snapshot.config("local_connect_timeout_ms").as_u64() {
         cluster["connect_timeout"] = format!("{timeout}ms").into();
     }
-    if let Some(connections) = snapshot.config("max_inbound_connections").as_u64() {
+    if let Some(connections) = limit(&settings["Config"], "max_inbound_connections") {
         cluster["circuit_breakers"] = json!({"thresholds": [{"max_connections": connections}]});
     }
     with_protocol(cluster, snapshot.config("protocol").as_str().unwrap_or_default())
@@ -106,6 +107,8 @@ fn with_protocol(mut cluster: Json, protocol: &str) -> Json {
 /// Returns the name of the cluster for a target. Overrides of the caller make another cluster.
 fn target_name(chain: &DiscoveryChain, target: &ChainTarget) -> String {
     match chain.customization_hash.as_str() {
+        // It has neither a name nor a cluster, but Envoy rejects all routes if one names no cluster.
+        _ if !target.peer.is_empty() => format!("peer~{}~{}", target.peer, target.service),
         "" => target.name.clone(),
         hash => format!("{hash}~{}", target.name),
     }
@@ -124,7 +127,7 @@ pub(crate) fn first_cluster(chain: &DiscoveryChain) -> Option<String> {
 /// Returns the name of the cluster for a prepared query; `None` for other upstreams.
 pub(crate) fn query_cluster(upstream: &Upstream) -> Option<String> {
     let InputKey::PreparedQuery { name } = &upstream.input else { return None };
-    Some(format!("{name}.query"))
+    upstream.blocked_by.is_none().then(|| format!("{name}.query"))
 }
 
 /// Returns the clusters of all targets. A target in several positions of a failover has a cluster for each.
@@ -216,8 +219,10 @@ fn query_target<'s>(snapshot: &Snapshot<'_>, upstream: &'s Upstream) -> Option<T
     };
     let rows = list(&result, "Nodes").iter().filter_map(|row| CheckServiceNode::deserialize(row).ok());
     let rows: Vec<CheckServiceNode> = rows.collect();
-    let services: BTreeSet<String> =
+    let mut services: BTreeSet<String> =
         rows.iter().filter_map(|row| row.service.mesh_destination()).map(|service| service.to_string()).collect();
+    // Envoy accepts any certificate if the list is empty, as it would be for a service behind a terminating gateway.
+    services.insert(text(&result, "Service").to_owned());
     let is_remote = datacenter != snapshot.proxy.datacenter;
     Some(TargetCluster {
         server_name: name.clone(),
@@ -247,7 +252,7 @@ fn load_assignment(cluster: &TargetCluster<'_>) -> Json {
     json!({"cluster_name": cluster.name, "endpoints": [{"lb_endpoints": endpoints}]})
 }
 
-fn target_cluster(target: &TargetCluster<'_>) -> Json {
+fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>) -> Json {
     let mut cluster = json!({
         "name": target.name,
         "connect_timeout": target.connect_timeout,
@@ -255,7 +260,7 @@ fn target_cluster(target: &TargetCluster<'_>) -> Json {
         "common_lb_config": {"healthy_panic_threshold": {"value": 0.0}},
         "circuit_breakers": limits(&setting(&target.upstream.config, "limits")),
         "outlier_detection": outlier_detection(&setting(&target.upstream.config, "passive_health_check")),
-        "transport_socket": outbound_tls(&target.server_name, &target.uris),
+        "transport_socket": outbound_tls(&snapshot.mesh, &target.server_name, &target.uris),
     });
     if target.has_host_names() {
         cluster["type"] = "STRICT_DNS".into();
@@ -295,10 +300,11 @@ fn limits(limits: &Json) -> Json {
     if limits.is_null() {
         return Json::Null;
     }
+    let given = |name: &str| limit(limits, name).or_else(|| setting(limits, name).as_u64());
     json!({"thresholds": [{
-        "max_connections": setting(limits, "max_connections"),
-        "max_pending_requests": setting(limits, "max_pending_requests"),
-        "max_requests": setting(limits, "max_concurrent_requests"),
+        "max_connections": given("max_connections"),
+        "max_pending_requests": given("max_pending_requests"),
+        "max_requests": given("max_concurrent_requests"),
     }]})
 }
 

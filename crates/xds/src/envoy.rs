@@ -5,7 +5,6 @@ use serde_json::json;
 
 use crate::encode::TYPE_PREFIX;
 use crate::gateway::ServerTls;
-use crate::snapshot::setting;
 
 /// Name of the secret with the certificate of the proxy's service.
 pub(crate) const LEAF: &str = "leaf";
@@ -46,9 +45,9 @@ pub(crate) fn separate_filter(name: &str, message: &str) -> Json {
 
 /// Returns TLS settings for accepted connections: callers must show a certificate of the mesh. `leaf` is the secret with the
 /// certificate that they see.
-pub(crate) fn inbound_tls(leaf: &str) -> Json {
+pub(crate) fn inbound_tls(mesh: &Json, leaf: &str) -> Json {
     let common = json!({
-        "tls_params": {"tls_minimum_protocol_version": "TLSv1_2"},
+        "tls_params": tls_parameters(&[&mesh["TLS"]["Incoming"]]),
         "tls_certificate_sds_secret_configs": [secret(leaf)],
         "validation_context_sds_secret_config": secret(ROOTS),
     });
@@ -59,25 +58,30 @@ pub(crate) fn inbound_tls(leaf: &str) -> Json {
 
 /// Returns TLS settings for callers outside of the mesh, who need no certificate.
 pub(crate) fn server_tls(tls: &ServerTls, is_http: bool) -> Json {
-    let field = |name: &str| Some(setting(&tls.settings, name)).filter(|value| !matches!(value.as_str(), Some("")));
-    let version = |name: &str| field(name).filter(|value| !value.is_null()).or_else(|| field(&format!("TLS{name}")));
-    let ciphers: Vec<String> =
-        list(&tls.settings, "CipherSuites").iter().filter_map(Json::as_str).map(cipher).collect();
-    let mut common = json!({
-        "tls_params": {
-            "tls_minimum_protocol_version": version("MinVersion"),
-            "tls_maximum_protocol_version": version("MaxVersion"),
-            "cipher_suites": ciphers,
-        },
+    let common = json!({
+        "tls_params": tls.parameters,
         "tls_certificate_sds_secret_configs": tls.certificates.iter().map(|name| secret(name)).collect::<Vec<_>>(),
         "alpn_protocols": if is_http { json!(["h2", "http/1.1"]) } else { json!([]) },
     });
-    if !tls.settings["SDS"].is_null() {
-        // Not in the list of supported fields: the listener is not opened, and the log says why.
-        common["SDS"] = tls.settings["SDS"].clone();
-    }
     let message = "envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext";
     extension("tls", message, json!({"common_tls_context": common}))
+}
+
+/// Returns the versions and algorithms of TLS from blocks of config entries. For each, the first block that sets it decides.
+pub(crate) fn tls_parameters(blocks: &[&Json]) -> Json {
+    let field = |names: &[&str]| {
+        let mut values = blocks.iter().flat_map(|block| names.iter().map(|name| &block[*name]));
+        values.find(|value| model::protection::is_set(value) && *value != "TLS_AUTO").cloned()
+    };
+    let ciphers = field(&["CipherSuites"]).unwrap_or_default();
+    let ciphers: Vec<String> = ciphers.as_array().into_iter().flatten().filter_map(Json::as_str).map(cipher).collect();
+    json!({
+        "tls_minimum_protocol_version": field(&["TLSMinVersion", "MinVersion"]).unwrap_or_else(|| "TLSv1_2".into()),
+        // Without this, Envoy connects with TLS 1.2 only.
+        "tls_maximum_protocol_version": field(&["TLSMaxVersion", "MaxVersion"]).unwrap_or_else(|| "TLSv1_3".into()),
+        "cipher_suites": ciphers,
+        "ecdh_curves": field(&["ECDHCurves"]),
+    })
 }
 
 /// Returns Envoy's name of a cipher suite: `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256` is `ECDHE-RSA-AES128-GCM-SHA256`.
@@ -88,10 +92,11 @@ fn cipher(name: &str) -> String {
 }
 
 /// Returns TLS settings for connections to a service, whose certificate must have one of these URIs.
-pub(crate) fn outbound_tls(server_name: &str, uris: &[String]) -> Json {
-    let names: Vec<Json> = uris.iter().map(|uri| json!({"san_type": "URI", "matcher": {"exact": uri}})).collect();
+pub(crate) fn outbound_tls(mesh: &Json, server_name: &str, uris: &[String]) -> Json {
+    let name = |uri: &String| json!({"san_type": "URI", "matcher": {"exact": uri, "ignore_case": true}});
+    let names: Vec<Json> = uris.iter().map(name).collect();
     let common = json!({
-        "tls_params": {"tls_minimum_protocol_version": "TLSv1_2"},
+        "tls_params": tls_parameters(&[&mesh["TLS"]["Outgoing"]]),
         "tls_certificate_sds_secret_configs": [secret(LEAF)],
         "combined_validation_context": {
             "default_validation_context": {"match_typed_subject_alt_names": names},

@@ -4,7 +4,7 @@
 use model::{API_GATEWAY, EntryKind, INGRESS_GATEWAY, Json, TERMINATING_GATEWAY};
 use serde_json::json;
 
-use crate::envoy::{LEAF, text};
+use crate::envoy::text;
 use crate::inputs::InputKey;
 use crate::snapshot::{Proxy, Snapshot, setting};
 use crate::{api_gateway, ingress_gateway};
@@ -20,6 +20,10 @@ pub(crate) struct GatewayListener {
     /// Without it, callers do not use TLS.
     pub tls: Option<ServerTls>,
     pub traffic: Traffic,
+    /// Limit for the headers of a request in kilobytes, if it has its own.
+    pub headers_kb_max: Option<u64>,
+    /// Setting that cannot be enforced, because of which it is not opened.
+    pub blocked_by: Option<&'static str>,
 }
 
 /// Destination of the connections or requests of a listener.
@@ -36,8 +40,8 @@ pub(crate) enum Traffic {
 pub(crate) struct ServerTls {
     /// Names of the secrets with its certificates.
     pub certificates: Vec<String>,
-    /// Versions and cipher suites, as in the config entry.
-    pub settings: Json,
+    /// Versions and cipher suites, in Envoy's form.
+    pub parameters: Json,
 }
 
 /// A service behind a gateway, with the settings of the connections to it.
@@ -144,9 +148,4 @@ pub(crate) fn secret(name: &str, entry: &Json) -> Option<Json> {
         "private_key": {source: text(entry, "PrivateKey")},
     });
     Some(json!({"name": name, "tls_certificate": certificate}))
-}
-
-/// Returns the TLS settings of a listener that shows the certificate of the gateway's service.
-pub(crate) fn own_certificate(settings: &Json) -> ServerTls {
-    ServerTls { certificates: vec![LEAF.to_owned()], settings: settings.clone() }
 }

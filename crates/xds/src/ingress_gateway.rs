@@ -4,8 +4,8 @@ use model::{EntryKind, GatewayLink, Json};
 use serde::Deserialize as _;
 use serde_json::json;
 
-use crate::envoy::{list, text};
-use crate::gateway::{self, Destination, GatewayListener, Traffic};
+use crate::envoy::{LEAF, list, text, tls_parameters};
+use crate::gateway::{self, Destination, GatewayListener, ServerTls, Traffic};
 use crate::inputs::InputKey;
 use crate::routes;
 use crate::snapshot::{Snapshot, is_http};
@@ -46,9 +46,13 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
             true => Traffic::Requests(behind.filter_map(|link| virtual_host(snapshot, settings, link)).collect()),
             false => Traffic::Connections(behind.next()?.service.name.clone()),
         };
-        let tls = [&settings["TLS"], &entry["TLS"]].into_iter().find(|tls| tls["Enabled"] == true);
-        let tls = tls.map(gateway::own_certificate);
-        Some(GatewayListener { name: port.to_string(), port, host_names: Vec::new(), tls, traffic })
+        let blocks = [&settings["TLS"], &entry["TLS"]];
+        let tls = ServerTls { certificates: vec![LEAF.to_owned()], parameters: tls_parameters(&blocks) };
+        let tls = blocks.iter().any(|tls| tls["Enabled"] == true).then_some(tls);
+        let mut all = list(settings, "Services").iter().map(|service| &service["TLS"]).chain(blocks);
+        let blocked_by = all.any(|tls| !tls["SDS"].is_null()).then_some("TLS.SDS");
+        let (name, host_names) = (port.to_string(), Vec::new());
+        Some(GatewayListener { name, port, host_names, tls, traffic, headers_kb_max: None, blocked_by })
     };
     list(&entry, "Listeners").iter().filter_map(listener).collect()
 }

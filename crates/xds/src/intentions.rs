@@ -39,12 +39,10 @@ pub(crate) struct Policy {
 
 impl Policy {
     /// Builds the policy of a service from the intentions that match it. Rules for requests deny where the service is not HTTP.
-    pub(crate) fn new(mut intentions: Vec<Intention>, allows_by_default: bool, is_http: bool) -> Self {
-        intentions.sort_by_key(|intention| -intention.precedence);
+    pub(crate) fn new(intentions: Vec<Intention>, allows_by_default: bool, is_http: bool) -> Self {
         let others = if allows_by_default { Rule::Allow } else { Rule::Deny };
         let mut policy = Self { callers: BTreeMap::new(), others, allows_by_default };
-        // Services of other clusters do not have certificates of this mesh.
-        for intention in intentions.into_iter().filter(|intention| intention.source_peer.is_empty()) {
+        for intention in Intention::effective(intentions) {
             let rule = match intention.permissions {
                 Json::Array(permissions) if is_http => Rule::Requests(permissions),
                 Json::Null if intention.action == "allow" => Rule::Allow,

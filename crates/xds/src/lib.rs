@@ -17,6 +17,7 @@ mod inputs;
 mod intentions;
 pub mod limits;
 mod listeners;
+mod protections;
 mod resource;
 mod routes;
 mod secrets;

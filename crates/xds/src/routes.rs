@@ -36,6 +36,9 @@ pub(crate) fn to_local_service(snapshot: &Snapshot<'_>) -> Json {
     if let Some(timeout) = snapshot.config("local_request_timeout_ms").as_u64() {
         action["timeout"] = format!("{timeout}ms").into();
     }
+    if let Some(timeout) = model::protection::limit(&snapshot.settings["Config"], "local_idle_timeout_ms") {
+        action["idle_timeout"] = format!("{timeout}ms").into();
+    }
     configuration("public_listener", &[json!({"match": {"prefix": "/"}, "route": action})])
 }
 
@@ -55,18 +58,20 @@ pub(crate) fn routes_of(chain: &DiscoveryChain) -> Option<Vec<Json>> {
     Some(routes.iter().filter_map(defined).collect())
 }
 
-/// Returns the clusters of a service with their shares in percent. Its own routes do not apply.
-pub(crate) fn shares(chain: &DiscoveryChain) -> Vec<(String, f64)> {
+/// Returns the clusters of a service with their shares in percent and their changes of headers. Its own routes do not apply.
+pub(crate) fn shares(chain: &DiscoveryChain) -> Vec<(String, f64, Json)> {
     let start = chain.nodes.get(&chain.start_node);
     let default = start.and_then(|node| chain.nodes.get(&node.routes.as_ref()?.last()?.next_node));
     let Some(node) = default.or(start) else { return Vec::new() };
-    let share = |id: &str, weight: f64| {
-        let resolver = chain.nodes.get(id)?.resolver.as_ref()?;
-        Some((cluster_of(chain, resolver)?, weight))
+    let share = |split: &ChainSplit| {
+        let resolver = chain.nodes.get(&split.next_node)?.resolver.as_ref()?;
+        Some((cluster_of(chain, resolver)?, split.weight, split.definition.clone()))
     };
     match (&node.splits, &node.resolver) {
-        (Some(splits), _) => splits.iter().filter_map(|split| share(&split.next_node, split.weight)).collect(),
-        (None, Some(resolver)) => cluster_of(chain, resolver).map(|name| (name, 100.0)).into_iter().collect(),
+        (Some(splits), _) => splits.iter().filter_map(share).collect(),
+        (None, Some(resolver)) => {
+            cluster_of(chain, resolver).map(|name| (name, 100.0, Json::Null)).into_iter().collect()
+        }
         (None, None) => Vec::new(),
     }
 }
@@ -128,7 +133,9 @@ fn action(chain: &DiscoveryChain, node: &ChainNode) -> Option<Json> {
 fn weighted_cluster(chain: &DiscoveryChain, split: &ChainSplit) -> Option<Json> {
     let resolver = chain.nodes.get(&split.next_node)?.resolver.as_ref()?;
     let weight = (split.weight * 100.0).round();
-    Some(json!({"name": cluster_of(chain, resolver)?, "weight": weight}))
+    let mut cluster = json!({"name": cluster_of(chain, resolver)?, "weight": weight});
+    add_header_changes(&mut cluster, &split.definition);
+    Some(cluster)
 }
 
 fn matcher(http: &Json) -> Json {

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use model::{ChainTarget, DiscoveryChain, ExposedPath, Intention, Json, NodeService, merge_central_config};
+pub(crate) use model::protection::setting;
+use model::{ChainTarget, DiscoveryChain, EntryKind, ExposedPath, Intention, Json, NodeService, merge_central_config};
 use serde::Deserialize as _;
 
 use crate::encode::EncodeError;
@@ -12,7 +13,7 @@ use crate::envoy::text;
 use crate::inputs::{ChainKey, InputKey, Inputs};
 use crate::intentions::{CONNECTIONS, IntentionFilter, Policy, REQUESTS};
 use crate::resource::{Kind, OnRejection, Resource};
-use crate::{access_log, clusters, gateway, listeners, routes, secrets, terminating_gateway};
+use crate::{access_log, clusters, gateway, listeners, protections, routes, secrets, terminating_gateway};
 
 /// A proxy and its place.
 #[derive(Clone, Debug, PartialEq)]
@@ -48,11 +49,15 @@ pub(crate) struct Upstream {
     /// Address of the local listener, or path of its socket.
     pub host: String,
     pub port: i64,
+    /// Permissions of the socket.
+    pub socket_mode: Option<u32>,
     /// Settings of the registration, merged with central configuration.
     pub config: Json,
     pub input: InputKey,
     /// The chain; none for prepared queries, and for a service whose chain cannot be compiled.
     pub chain: Option<DiscoveryChain>,
+    /// Setting that cannot be enforced, because of which it must not be called.
+    pub blocked_by: Option<String>,
 }
 
 /// Registration and inputs in the form in which the resources need them.
@@ -64,6 +69,8 @@ pub struct Snapshot<'a> {
     pub(crate) service: String,
     /// Settings of the proxy (`Proxy` in a registration), merged with central configuration.
     pub(crate) settings: Json,
+    /// The `mesh` entry; null if there is none.
+    pub(crate) mesh: Json,
     pub(crate) trust_domain: String,
     pub(crate) upstreams: Vec<Upstream>,
 }
@@ -73,7 +80,7 @@ pub struct Snapshot<'a> {
 pub fn required_inputs(proxy: &Proxy, inputs: &Inputs) -> BTreeSet<InputKey> {
     // The others follow from these.
     let mut first = vec![InputKey::ServiceDefaults, InputKey::ProxyDefaults];
-    let mut wanted = BTreeSet::from([InputKey::Roots]);
+    let mut wanted = BTreeSet::from([InputKey::Roots, mesh_entry()]);
     match gateway::entry_kind(proxy) {
         Some(kind) => first.extend(gateway::inputs(proxy, kind)),
         None => wanted.extend([InputKey::Intentions, InputKey::Leaf { host_names: Vec::new() }]),
@@ -145,7 +152,8 @@ impl<'a> Snapshot<'a> {
     /// Reads the inputs. Missing ones are omitted and never make anything reachable.
     #[must_use]
     pub fn new(proxy: &'a Proxy, inputs: &'a Inputs) -> Self {
-        let entries = [InputKey::ServiceDefaults, InputKey::ProxyDefaults].map(|key| inputs.json(&key));
+        let mut entries = [InputKey::ServiceDefaults, InputKey::ProxyDefaults].map(|key| inputs.json(&key));
+        protections::retain_extensions_of(proxy, &mut entries[1]);
         let settings = merge_central_config(&proxy.service.proxy, entries[0].as_object(), entries[1].as_object());
         let mut snapshot = Self {
             proxy,
@@ -153,6 +161,7 @@ impl<'a> Snapshot<'a> {
             service: proxy.identity(),
             trust_domain: text(&inputs.json(&InputKey::Roots), "TrustDomain").to_lowercase(),
             settings,
+            mesh: inputs.json(&mesh_entry()),
             upstreams: Vec::new(),
         };
         snapshot.upstreams = match gateway::entry_kind(proxy) {
@@ -165,6 +174,7 @@ impl<'a> Snapshot<'a> {
                 upstreams.filter_map(|upstream| snapshot.upstream(upstream)).collect()
             }
         };
+        snapshot.block_upstreams();
         snapshot
     }
 
@@ -187,14 +197,24 @@ impl<'a> Snapshot<'a> {
         let location = if datacenter.is_empty() { String::new() } else { format!("?dc={datacenter}") };
         let kind = if is_query { "prepared_query:" } else { "" };
         let (id, host) = (format!("{kind}{name}{location}"), host.unwrap_or_default().to_owned());
-        Some(Upstream { id, host, port, config, input, chain })
+        let socket_mode = u32::from_str_radix(text(upstream, "LocalBindSocketMode"), 8).ok();
+        Some(Upstream { id, host, port, socket_mode, config, input, chain, blocked_by: None })
     }
 
     /// Reads a service behind a gateway. Its listeners are those of the gateway.
     fn behind_gateway(&self, gateway::Destination { service, config }: gateway::Destination) -> Upstream {
         let input = InputKey::Chain(self.chain_key(&Json::Null, &service, ""));
         let chain = DiscoveryChain::deserialize(&self.inputs.json(&input)["Chain"]).ok();
-        Upstream { id: service, host: String::new(), port: 0, config, input, chain }
+        Upstream {
+            id: service,
+            host: String::new(),
+            port: 0,
+            socket_mode: None,
+            config,
+            input,
+            chain,
+            blocked_by: None,
+        }
     }
 
     /// Returns the input with the certificate of the proxy's service.
@@ -247,10 +267,17 @@ impl<'a> Snapshot<'a> {
 
     /// Returns the address that callers connect to. Envoy cannot listen on a host name.
     pub(crate) fn bind_host(&self) -> String {
-        let configured = self.config("bind_address");
-        let hosts = [configured.as_str().unwrap_or_default(), &self.proxy.service.address];
-        let host = hosts.into_iter().find(|host| host.parse::<IpAddr>().is_ok());
-        host.unwrap_or("0.0.0.0").to_owned()
+        let mut configured = self.config("bind_address");
+        if model::protection::is_set(&self.config("envoy_gateway_no_default_bind")) {
+            let addresses = self.config("envoy_gateway_bind_addresses");
+            let first = addresses.as_object().and_then(|addresses| addresses.values().next());
+            configured = first.map_or(configured, |first| setting(first.get(0).unwrap_or(first), "Address"));
+        }
+        let configured = configured.as_str().unwrap_or_default();
+        let hosts = [configured, &self.proxy.service.address];
+        // A name must not open the listener on all addresses.
+        let otherwise = if configured.is_empty() { "0.0.0.0" } else { "127.0.0.1" };
+        hosts.into_iter().find(|host| host.parse::<IpAddr>().is_ok()).unwrap_or(otherwise).to_owned()
     }
 
     /// Returns the paths that can be requested without a certificate.
@@ -268,7 +295,8 @@ impl<'a> Snapshot<'a> {
     /// Returns the policy for callers of a service, and the policy including dry-run intentions if there are any.
     pub(crate) fn policies(&self, intentions: &InputKey, service: &str, is_http: bool) -> (Policy, Option<Policy>) {
         let matching = self.inputs.json(intentions);
-        let Some(Ok(all)) = matching.get(service).map(Option::<Vec<Intention>>::deserialize) else {
+        let Some(Ok(all)) = matching.get(model::qualified_name(service)).map(Option::<Vec<Intention>>::deserialize)
+        else {
             // The unknown intentions could deny any caller.
             return (Policy::closed(), None);
         };
@@ -281,6 +309,9 @@ impl<'a> Snapshot<'a> {
 
     /// Returns the policies for callers of the proxy's service.
     pub(crate) fn own_policies(&self) -> (Policy, Option<Policy>) {
+        if self.enforcer(&self.settings).blocks_callers(self.is_http()).is_some() {
+            return (Policy::closed(), None);
+        }
         self.policies(&InputKey::Intentions, &self.service, self.is_http())
     }
 
@@ -325,7 +356,7 @@ impl<'a> Snapshot<'a> {
             self.intention_filters().iter().map(|filter| (filter.name.clone(), self.encode_filter(filter))).collect()
         } else {
             let encode = |(name, document): (String, Json)| {
-                let resource = Resource::new(kind, &name, &document);
+                let resource = self.encode(kind, &name, &document);
                 (name, resource)
             };
             self.documents(kind).into_iter().map(encode).collect()
@@ -338,6 +369,17 @@ impl<'a> Snapshot<'a> {
             }
         }
         (resources, errors)
+    }
+
+    fn encode(&self, kind: Kind, name: &str, document: &Json) -> Result<Resource, EncodeError> {
+        let on_rejection = match self.on_rejection(kind, document) {
+            // Envoy keeps routes that are removed.
+            OnRejection::Remove if kind == Kind::Routes => {
+                OnRejection::Replace(Box::new(Resource::new(kind, name, &serde_json::json!({"name": name}))?))
+            }
+            other => other,
+        };
+        Ok(Resource { on_rejection, ..Resource::new(kind, name, document)? })
     }
 
     /// Encodes a filter with its replacements. If Envoy rejects them all, it is removed, and Envoy refuses all callers.
@@ -358,11 +400,8 @@ pub(crate) fn is_http(protocol: &str) -> bool {
     matches!(protocol, "http" | "http2" | "grpc")
 }
 
-/// Returns a value of an opaque configuration, where `max_connections` may also be written `MaxConnections`.
-pub(crate) fn setting(config: &Json, name: &str) -> Json {
-    let plain = |text: &str| text.replace('_', "").to_ascii_lowercase();
-    let found = config.as_object().into_iter().flatten().find(|(key, _)| plain(key) == plain(name));
-    found.map(|(_, value)| value.clone()).unwrap_or_default()
+fn mesh_entry() -> InputKey {
+    InputKey::ConfigEntry { kind: EntryKind::Mesh, name: "mesh".to_owned() }
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use model::protection::limit;
 use model::{CheckServiceNode, EntryKind, GatewayLink, Json, Status, merge_central_config};
 use serde::Deserialize as _;
 use serde_json::json;
@@ -10,7 +11,7 @@ use serde_json::json;
 use crate::envoy::{address, extension, inbound_tls, separate_filter, text};
 use crate::inputs::InputKey;
 use crate::intentions::{CONNECTIONS, IntentionFilter, NETWORK_FILTER, Policy, REQUESTS};
-use crate::listeners::{HTTP_MANAGER, http_manager, inbound_filters, listener, read_server_names, tcp_proxy};
+use crate::listeners::{HTTP_MANAGER, inbound_manager, listener, read_server_names, tcp_proxy, with_connection_limit};
 use crate::resource::Kind;
 use crate::snapshot::{Snapshot, is_http, setting};
 
@@ -70,6 +71,12 @@ pub(crate) fn intention_filters(snapshot: &Snapshot<'_>) -> Vec<IntentionFilter>
     links(snapshot).iter().map(|link| Outside { snapshot, link }.filter()).collect()
 }
 
+/// Returns the services whose callers are denied, each with the setting that cannot be enforced.
+pub(crate) fn blocked(snapshot: &Snapshot<'_>) -> Vec<(String, String)> {
+    let blocked = |link: &GatewayLink| Some((link.service.name.clone(), Outside { snapshot, link }.blocked_by()?));
+    links(snapshot).iter().filter_map(blocked).collect()
+}
+
 /// Returns the certificates of the services, by the names of their secrets.
 pub(crate) fn certificates(snapshot: &Snapshot<'_>) -> Vec<(String, InputKey)> {
     let of = |link: GatewayLink| (secret_name(&link.service.name), InputKey::LeafOf { service: link.service.name });
@@ -97,11 +104,28 @@ impl Outside<'_> {
         format!("{}.default.{datacenter}.internal.{trust_domain}", self.service())
     }
 
-    fn is_http(&self) -> bool {
+    /// Returns the settings that a sidecar of the service would have, with the extensions of the gateway.
+    fn settings(&self) -> Json {
         let entries =
             [protocol_key(self.service()), InputKey::ProxyDefaults].map(|key| self.snapshot.inputs.json(&key));
-        let settings = merge_central_config(&json!({}), entries[0].as_object(), entries[1].as_object());
-        is_http(setting(&settings["Config"], "protocol").as_str().unwrap_or_default())
+        let own = json!({"EnvoyExtensions": self.snapshot.settings["EnvoyExtensions"]});
+        let mut settings = merge_central_config(&own, entries[0].as_object(), entries[1].as_object());
+        for name in ["max_inbound_connections", "max_request_headers_kb"] {
+            let limits = [&settings, &self.snapshot.settings].map(|settings| limit(&settings["Config"], name));
+            settings["Config"][name] = limits.into_iter().flatten().min().into();
+        }
+        settings
+    }
+
+    fn is_http(&self) -> bool {
+        is_http(setting(&self.settings()["Config"], "protocol").as_str().unwrap_or_default())
+    }
+
+    fn blocked_by(&self) -> Option<String> {
+        let (settings, is_http) = (self.settings(), self.is_http());
+        [&settings, &self.snapshot.settings]
+            .into_iter()
+            .find_map(|it| self.snapshot.enforcer(it).blocks_callers(is_http))
     }
 
     fn filter_name(&self) -> String {
@@ -109,6 +133,9 @@ impl Outside<'_> {
     }
 
     fn policies(&self) -> (Policy, Option<Policy>) {
+        if self.blocked_by().is_some() {
+            return (Policy::closed(), None);
+        }
         let service = self.service();
         self.snapshot.policies(&InputKey::IntentionsOf { service: service.to_owned() }, service, self.is_http())
     }
@@ -122,22 +149,22 @@ impl Outside<'_> {
     fn chain(&self) -> Json {
         let (snapshot, name) = (self.snapshot, self.server_name());
         let statistics = format!("upstream.{}.default.default.{}", self.service(), snapshot.proxy.datacenter);
+        let settings = self.settings();
         let filters = if self.is_http() {
-            let mut manager = http_manager(snapshot, &statistics);
+            let mut manager = inbound_manager(snapshot, &settings, &statistics, &self.filter_name());
             let route = json!({"match": {"prefix": "/"}, "route": {"cluster": name}});
             let host = json!({"name": name, "domains": ["*"], "routes": [route]});
             manager["route_config"] = json!({"name": name, "virtual_hosts": [host]});
-            manager["http_filters"] = inbound_filters(snapshot, &self.filter_name());
-            json!([extension("http", HTTP_MANAGER, manager)])
+            vec![extension("http", HTTP_MANAGER, manager)]
         } else {
-            json!([separate_filter(&self.filter_name(), NETWORK_FILTER), tcp_proxy(snapshot, &statistics, &name)])
+            vec![separate_filter(&self.filter_name(), NETWORK_FILTER), tcp_proxy(snapshot, &statistics, &name)]
         };
         json!({
             // Envoy closes the open connections of a filter chain that is gone. So a new denial gives the chain another name.
             "name": format!("{} denied: {}", self.service(), self.policies().0.denied().join(", ")),
             "filter_chain_match": {"server_names": [name]},
-            "transport_socket": inbound_tls(&secret_name(self.service())),
-            "filters": filters,
+            "transport_socket": inbound_tls(&snapshot.mesh, &secret_name(self.service())),
+            "filters": with_connection_limit(&settings, filters),
         })
     }
 

@@ -20,6 +20,7 @@ mod new_addresses;
 mod node_proxy;
 mod peering;
 mod permissions;
+mod protections;
 mod proxies;
 mod recovery;
 mod replication;

@@ -153,6 +153,25 @@ fn pods_call_each_other_through_the_mesh_without_a_change() {
 }
 
 #[test]
+fn the_mesh_entry_can_forbid_destinations_outside_of_the_mesh() {
+    let agent = Agent::server(&Program::ours(), &["-node=n1"]);
+    let [web, outside] = pair();
+    serve(&outside, 8080);
+    register(&agent, &web, "web");
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let socket = format!("-socket={}", dir.path().join("helper.sock").display());
+    let _helper = Part::start(&agent, &["-helper", &socket]);
+    let _proxy = Part::start(&agent, &["-node=node", &socket]);
+    for is_forbidden in [true, false] {
+        put(&agent, "/v1/config", &json!({"Kind": "mesh", "TransparentProxy": {"MeshDestinationsOnly": is_forbidden}}));
+        eventually("the entry decides", TIMEOUT, || match call(&web, &format!("{}:8080", outside.address)) {
+            found if found.is_err() == is_forbidden => Ok(()),
+            found => Err(format!("{found:?}")),
+        });
+    }
+}
+
+#[test]
 fn connections_from_outside_of_the_mesh_can_be_refused() {
     let agent = Agent::server(&Program::ours(), &["-node=n1"]);
     // The first one is not in the mesh.

@@ -57,6 +57,34 @@ fn an_intention_closes_the_connections_that_it_denies_and_no_others() {
 }
 
 #[test]
+fn protections_are_enforced_or_their_connections_refused() {
+    let (agent, _proxies) = mesh();
+    let until_connected = || eventually("web reaches db", TIMEOUT, || connect(agent.address().port(9001)));
+    let lua = json!([{"Name": "builtin/lua", "Required": true, "Arguments": {"Listener": "inbound", "Script": "x"}}]);
+    let tls = |incoming, outgoing| json!({"Kind": "mesh", "Name": "mesh", "TLS": {"Incoming": incoming, "Outgoing": outgoing}});
+    let suite =
+        |name: &str| json!({"TLSMaxVersion": "TLSv1_2", "CipherSuites": [format!("TLS_ECDHE_ECDSA_WITH_{name}")]});
+    for entry in [
+        json!({"Kind": "service-defaults", "Name": "db", "MaxInboundConnections": 1}),
+        json!({"Kind": "service-defaults", "Name": "web", "UpstreamConfig": {"Defaults": {"Limits": {"MaxConnections": 1}}}}),
+        json!({"Kind": "proxy-defaults", "Name": "global", "EnvoyExtensions": lua}),
+        tls(json!({"TLSMinVersion": "TLSv1_3"}), json!({"TLSMaxVersion": "TLSv1_2"})),
+        tls(suite("AES_256_GCM_SHA384"), suite("AES_128_GCM_SHA256")),
+        tls(json!({"ECDHCurves": ["P-521"]}), json!({})),
+    ] {
+        let _open = until_connected();
+        agent.put("/v1/config", &entry.to_string());
+        eventually(&format!("{entry} refuses a connection"), TIMEOUT, || match connect(agent.address().port(9001)) {
+            Ok(_) => Err("a connection".to_owned()),
+            Err(_) => Ok(()),
+        });
+        let text = |field: &str| entry[field].as_str().unwrap_or_default();
+        agent.request_with_retry("DELETE", &format!("/v1/config/{}/{}", text("Kind"), text("Name")), b"");
+    }
+    until_connected();
+}
+
+#[test]
 fn a_changed_listener_keeps_its_port() {
     let (agent, _proxies) = mesh();
     let address = agent.address();

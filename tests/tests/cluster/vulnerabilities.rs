@@ -6,11 +6,11 @@ use std::path::Path;
 use serde_json::{Value, json};
 use tests::{Agent, Program, http};
 
-const ROWS: usize = 34;
-const MASTER: &str = "8b1247ac-91fc-4d71-9c2c-3b1a4d1f8e01";
+const ROWS: usize = 42;
+pub(crate) const MASTER: &str = "8b1247ac-91fc-4d71-9c2c-3b1a4d1f8e01";
 
 #[test]
-fn each_row_names_a_test_that_exists_or_the_part_that_is_to_come() {
+fn each_row_names_a_test_that_exists_or_the_reason_for_none() {
     let root = Path::new("..");
     let page = std::fs::read_to_string(root.join("docs/security-rows.md")).expect("the page");
     let mut wanted = 1;
@@ -20,8 +20,8 @@ fn each_row_names_a_test_that_exists_or_the_part_that_is_to_come() {
         assert_eq!(number, wanted, "the rows are in order: {line}");
         wanted += 1;
         let test = *cells.get(3).expect("four cells");
-        if let Some(part) = test.strip_prefix("later: ") {
-            assert!(!part.is_empty(), "{line}");
+        if let Some(reason) = test.strip_prefix("does not apply: ") {
+            assert!(!reason.is_empty(), "{line}");
             continue;
         }
         let (file, name) = test.split_once(" `").expect("a file and a test");
@@ -36,7 +36,7 @@ fn each_row_names_a_test_that_exists_or_the_part_that_is_to_come() {
     assert_eq!(wanted, ROWS + 1);
 }
 
-fn guarded() -> (Agent, tempfile::TempDir) {
+pub(crate) fn guarded() -> (Agent, tempfile::TempDir) {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let file = dir.path().join("acl.hcl");
     let text = format!(
@@ -46,7 +46,7 @@ fn guarded() -> (Agent, tempfile::TempDir) {
     (Agent::server(&Program::ours(), &[&format!("-config-file={}", file.display())]), dir)
 }
 
-fn call(agent: &Agent, method: &str, path: &str, token: &str, body: &Value) -> http::Response {
+pub(crate) fn call(agent: &Agent, method: &str, path: &str, token: &str, body: &Value) -> http::Response {
     let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
     let address = agent.address().port(8500);
     http::request(address, method, path, &[("X-Consul-Token", token)], &body)
@@ -54,7 +54,7 @@ fn call(agent: &Agent, method: &str, path: &str, token: &str, body: &Value) -> h
 }
 
 /// Creates a token with these rules.
-fn token(agent: &Agent, name: &str, rules: &str) -> String {
+pub(crate) fn token(agent: &Agent, name: &str, rules: &str) -> String {
     tests::eventually("the first token works", std::time::Duration::from_secs(60), || {
         let response = call(agent, "GET", "/v1/acl/token/self", MASTER, &Value::Null);
         if response.status == 200 { Ok(()) } else { Err(response.text()) }
@@ -139,6 +139,29 @@ fn a_transaction_may_no_more_than_its_token() {
 }
 
 #[test]
+fn a_transaction_cannot_delete_a_session() {
+    let (agent, _dir) = guarded();
+    let secret = token(&agent, "keys", r#"key_prefix "" { policy = "write" }"#);
+    let node = json!({"Node": "n", "Address": "127.0.0.1"});
+    assert_eq!(call(&agent, "PUT", "/v1/catalog/register", MASTER, &node).status, 200);
+    let session = call(&agent, "PUT", "/v1/session/create", MASTER, &json!({"Node": "n", "NodeChecks": []})).json();
+    call(&agent, "PUT", "/v1/txn", &secret, &json!([{"Session": {"Verb": "delete", "Session": session}}]));
+    assert_eq!(call(&agent, "GET", "/v1/session/list", MASTER, &Value::Null).json()[0]["ID"], session["ID"]);
+}
+
+#[test]
+fn a_cached_certificate_needs_the_permission_of_its_service() {
+    let (agent, _dir) = guarded();
+    let reader = token(&agent, "reader", r#"service "web" { policy = "read" }"#);
+    let leaf = |token: &str| call(&agent, "GET", "/v1/agent/connect/ca/leaf/web", token, &Value::Null);
+    tests::eventually("a certificate", std::time::Duration::from_secs(60), || match leaf(MASTER) {
+        response if response.status == 200 => Ok(()),
+        response => Err(response.text()),
+    });
+    assert_eq!((leaf("").status, leaf(&reader).status), (403, 403));
+}
+
+#[test]
 fn raw_values_are_no_pages_and_all_answers_say_what_they_are() {
     let agent = Agent::server(&Program::ours(), &[]);
     agent.put("/v1/kv/page", "<script>alert(1)</script>");
@@ -187,8 +210,20 @@ fn no_route_takes_a_body_without_end() {
         "/v1/config",
         "/v1/operator/keyring",
         "/v1/coordinate/update",
+        "/v1/agent/check/update/c",
+        "/v1/agent/connect/authorize",
+        "/v1/connect/intentions",
+        "/v1/connect/ca/configuration",
+        "/v1/acl/login",
     ] {
-        let method = if matches!(path, "/v1/query" | "/v1/operator/keyring") { "POST" } else { "PUT" };
+        let posts = [
+            "/v1/query",
+            "/v1/operator/keyring",
+            "/v1/agent/connect/authorize",
+            "/v1/connect/intentions",
+            "/v1/acl/login",
+        ];
+        let method = if posts.contains(&path) { "POST" } else { "PUT" };
         // The agent may refuse the request before all data was sent.
         if let Ok(response) = agent.request(method, path, &big) {
             assert!(response.status >= 400, "{path}: {} {}", response.status, response.text());

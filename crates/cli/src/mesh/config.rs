@@ -70,6 +70,9 @@ fn write(parsed: &Parsed) -> Outcome {
     let bytes = data(&argument).map_err(|reason| Failure::new(format!("Failed to load data: {reason}")))?;
     let parsed_entry = ::config::parse_entry(&String::from_utf8_lossy(&bytes))
         .map_err(|error| Failure::new(format!("Failed to decode config entry input: {error}")))?;
+    if let Some(refusal) = parsed_entry.refusal() {
+        return Err(Failure::new(format!("Failed to decode config entry input: {refusal}")));
+    }
     let err = parsed_entry.warning().map(|warning| format!("Warning: {warning}\n")).unwrap_or_default();
     let entry = parsed_entry.entry;
     let rendered = format!("{}/{}", entry.kind, entry.name);

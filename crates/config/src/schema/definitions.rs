@@ -38,18 +38,21 @@ pub enum FieldKind {
     Free,
     /// A command line for a shell, which becomes a list of words.
     Shell,
+    /// Name of a namespace or partition. Only the default one is accepted, because the service would take its place there.
+    Tenancy,
     /// Accepted with a warning that gives this reason.
     NoEffect(&'static str),
 }
 
-use FieldKind::{Bool, ByName, Duration, Free, Int, Many, NoEffect, One, Shell, Text, TextList, TextListMap, TextMap};
+use FieldKind::{
+    Bool, ByName, Duration, Free, Int, Many, NoEffect, One, Shell, Tenancy, Text, TextList, TextListMap, TextMap,
+};
 
 const fn field(name: &'static str, json: &'static str, kind: FieldKind) -> Field {
     Field { name, json, kind }
 }
 
 const MANAGED_PROXY: &str = "managed proxies were removed in Consul 1.6; use sidecar_service";
-const ENTERPRISE: &str = "it is a Consul Enterprise feature";
 
 /// Field aliases with their canonical names.
 const ALIASES: [(&str, &str); 3] =
@@ -89,8 +92,8 @@ pub static SERVICE: [Field; 20] = [
     field("connect", "Connect", One(&CONNECT)),
     field("socket_path", "SocketPath", Text),
     field("locality", "Locality", One(&LOCALITY)),
-    field("namespace", "Namespace", NoEffect(ENTERPRISE)),
-    field("partition", "Partition", NoEffect(ENTERPRISE)),
+    field("namespace", "Namespace", Tenancy),
+    field("partition", "Partition", Tenancy),
 ];
 
 /// Fields of a watch. Its JSON has the names of the file.
@@ -163,7 +166,7 @@ static UPSTREAM: [Field; 13] = [
     field("destination_type", "DestinationType", Text),
     field("destination_name", "DestinationName", Text),
     field("destination_namespace", "DestinationNamespace", Text),
-    field("destination_partition", "DestinationPartition", NoEffect(ENTERPRISE)),
+    field("destination_partition", "DestinationPartition", Tenancy),
     field("destination_peer", "DestinationPeer", Text),
     field("destination_port", "DestinationPort", Text),
     field("datacenter", "Datacenter", Text),
@@ -229,7 +232,7 @@ const fn check_fields(id: &'static str) -> [Field; 37] {
         field("deregister_critical_service_after", "DeregisterCriticalServiceAfter", Duration),
         field("output_max_size", "OutputMaxSize", Int),
         field("os_service", "OSService", Text),
-        field("namespace", "Namespace", NoEffect(ENTERPRISE)),
-        field("partition", "Partition", NoEffect(ENTERPRISE)),
+        field("namespace", "Namespace", Tenancy),
+        field("partition", "Partition", Tenancy),
     ]
 }

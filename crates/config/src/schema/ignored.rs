@@ -1,4 +1,5 @@
-//! The settings of Consul that need nothing here or have no effect. None of them keeps the agent from starting.
+//! The settings of Consul that need nothing here or have no effect. Only those whose loss would grant access keep the agent
+//! from starting.
 
 use super::Kind::{Any, Bool, Duration, Float, Int, Text, TextList, TextMap};
 use super::{Kind, Setting, Support};
@@ -25,13 +26,17 @@ const fn no_effect(key: &'static str, kind: Kind, default: &'static str, reason:
     Setting::new(key, kind, default, "Accepted without effect.").support(Support::NoEffect(reason))
 }
 
+const fn refused(key: &'static str, kind: Kind, default: &'static str, reason: &'static str) -> Setting {
+    Setting::new(key, kind, default, "Only the default is accepted.").support(Support::Refused(reason))
+}
+
 /// The rows.
 pub(super) static FOREIGN: &[Setting] = &[
     // Encryption and access.
     no_op("acl_enforce_version_8", Bool, "true", "Always on."),
     no_op("acl.disabled_ttl", Duration, "\"120s\"", "Clients learn from the servers at once whether ACLs are enabled."),
     no_op("acl.tokens.managed_service_provider", Any, "[]", "Only Consul Enterprise has it."),
-    no_effect("acl.msp_disable_bootstrap", Bool, "false", ENTERPRISE),
+    refused("acl.msp_disable_bootstrap", Bool, "false", ENTERPRISE),
     no_op("tls_prefer_server_cipher_suites", Bool, "false", "All offered suites are safe; the client chooses."),
     // Service mesh and federation.
     no_effect("connect.enable_mesh_gateway_wan_federation", Bool, "false", GATEWAYS),
@@ -100,18 +105,12 @@ pub(super) static FOREIGN: &[Setting] = &[
     no_op("disable_anonymous_signature", Bool, "false", "No update check exists."),
     no_op("disable_http_unprintable_char_filter", Bool, "false", "Requests with such characters are answered."),
     no_op("disable_kv_key_validation", Bool, "false", "Any key name is accepted."),
-    no_op("http_config.max_header_bytes", Int, "0", "The limit on headers is built in."),
-    no_op("http_config.read_timeout", Duration, "\"15m\"", "The timeouts of connections are built in."),
-    no_op("http_config.write_timeout", Duration, "\"15m\"", "The timeouts of connections are built in."),
-    no_op("http_config.read_header_timeout", Duration, "\"10s\"", "The timeouts of connections are built in."),
-    no_op("http_config.idle_timeout", Duration, "\"120s\"", "The timeouts of connections are built in."),
-    no_op("limits.http_max_request_body_size", Int, "null", "The limits on request bodies are built in."),
     no_op("dns_config.prefer_namespace", Bool, "false", "Only Consul Enterprise has namespaces."),
     no_op("use_streaming_backend", Bool, "true", "There is one backend."),
     no_op("rpc.enable_streaming", Bool, "true", "There is one backend."),
     no_op("cache", Any, "null", "The cache limits are fixed."),
     no_effect("locality", Any, "null", LOCALITY),
-    no_effect("partition", Text, "\"\"", ENTERPRISE),
+    refused("partition", Text, "\"default\"", ENTERPRISE),
     no_op("experiments", TextList, "[]", "There are no experiments."),
     no_effect(
         "tagged_addresses",

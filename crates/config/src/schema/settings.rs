@@ -1,7 +1,7 @@
 //! Supported settings.
 
 use super::Kind::{Any, Bool, Definitions, Duration, DurationMap, Float, Int, Text, TextList, TextMap};
-use super::{CHECK, HEADER, SERVICE, Setting, Support, WATCH};
+use super::{CHECK, HEADER, SERVICE, Setting, WATCH};
 
 const fn row(key: &'static str, kind: super::Kind, default: &'static str, doc: &'static str) -> Setting {
     Setting::new(key, kind, default, doc)
@@ -329,8 +329,8 @@ pub(super) static SETTINGS: &[Setting] = &[
     )
     .alias("acl_down_policy"),
     row("acl.token_ttl", Duration, "\"30s\"", "Time for which client agents cache resolved tokens.").alias("acl_ttl"),
-    row("acl.policy_ttl", Duration, "\"30s\"", "Kept with the token; see acl.token_ttl.").support(Support::NoOp),
-    row("acl.role_ttl", Duration, "\"30s\"", "Kept with the token; see acl.token_ttl.").support(Support::NoOp),
+    row("acl.policy_ttl", Duration, "\"30s\"", "Shortens acl.token_ttl if it is set, because they are cached together."),
+    row("acl.role_ttl", Duration, "\"30s\"", "Shortens acl.token_ttl if it is set, because they are cached together."),
     row("acl.enable_token_replication", Bool, "false", "Replicate tokens from the primary datacenter.")
         .alias("enable_acl_replication"),
     row("acl.enable_key_list_policy", Bool, "false", "Require list permission on keys for recursive reads."),
@@ -389,9 +389,15 @@ pub(super) static SETTINGS: &[Setting] = &[
     .reloadable(),
     row("limits.kv_max_value_size", Int, "524288", "Maximum size of a value, in bytes."),
     row("limits.txn_max_req_len", Int, "null", "Maximum size of a transaction, in bytes; defaults to kv_max_value_size."),
+    row("limits.http_max_request_body_size", Int, "0", "Maximum size of request bodies other than values, transactions and snapshots, in bytes, up to 2 MiB; 0 means 2 MiB."),
     row("limits.txn_max_ops", Int, "8192", "Maximum number of operations in a transaction."),
     row("limits.kv_history_versions", Int, "0", "Number of past versions to keep per key; 0 disables the history."),
     row("limits.kv_history_max_bytes", Int, "67108864", "Maximum total size of the key history, in bytes."),
+    row("http_config.max_header_bytes", Int, "0", "Maximum size of the request line and headers, in bytes; 0 means 128 KiB."),
+    row("http_config.read_header_timeout", Duration, "\"0s\"", "Timeout for the headers of a request, which also closes idle connections; `0s` means two minutes."),
+    row("http_config.idle_timeout", Duration, "\"0s\"", "Timeout for idle connections; `0s` means two minutes."),
+    row("http_config.read_timeout", Duration, "\"0s\"", "Timeout for the headers of a request, and for its body; `0s` disables it."),
+    row("http_config.write_timeout", Duration, "\"0s\"", "Time until a response must begin, also that of a blocking query; `0s` disables it."),
     row("http_config.use_cache", Bool, "true", "Answer requests with `?cached` from the agent's cache."),
     row("http_config.response_headers", TextMap, "{}", "Headers to add to all HTTP responses."),
     row("http_config.block_endpoints", TextList, "[]", "Path prefixes of disabled endpoints."),

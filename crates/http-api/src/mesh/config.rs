@@ -17,6 +17,9 @@ pub async fn put(call: &mut Call<'_>) -> Answer {
     let body = call.take_body().await?;
     let body = decode_any(&body).map_err(|error| wrong(error.to_string()))?;
     let parsed = ::config::read_entry(&body).map_err(|error| wrong(error.to_string()))?;
+    if let Some(refusal) = parsed.refusal() {
+        return Err(wrong(refusal));
+    }
     if let Some(warning) = parsed.warning() {
         tracing::warn!("{warning}");
     }

@@ -10,7 +10,7 @@ use server::request::{IntentionCheck, MeshQuery, MeshWrite};
 use uuid::Uuid;
 
 use super::{read_json, send_request};
-use crate::decode::{Shape, Struct, decode, field};
+use crate::decode::{Shape, Struct, decode, decode_strictly, field, is_default_tenancy};
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
 
@@ -28,6 +28,7 @@ static INTENTION: Struct = Struct {
         field("SourceType", Shape::Text("structs.IntentionSourceType")),
         field("Action", Shape::Text("structs.IntentionAction")),
         field("Permissions", Shape::Any),
+        field("JWT", Shape::Any),
         field("DryRun", Shape::Bool),
         field("SourcePeer", Shape::TEXT),
         field("SourcePartition", Shape::TEXT),
@@ -55,7 +56,12 @@ static INTENTION: Struct = Struct {
 async fn take(call: &mut Call<'_>) -> Result<Intention, Failure> {
     let body = call.take_body().await?;
     let wrong = |error| Failure::internal(format!("Failed to decode request body: {error}"));
-    let mut intention: Intention = decode(&body, &INTENTION).map_err(wrong)?;
+    let given: Json = decode_strictly(&body, &INTENTION).map_err(wrong)?;
+    let is_other = |field: &&str| !is_default_tenancy(given[*field].as_str().unwrap_or_default());
+    if let Some(field) = ["SourcePartition", "DestinationPartition"].into_iter().find(is_other) {
+        return Err(Failure::bad_request(format!("{field}: partitions are a Consul Enterprise feature; leave it out")));
+    }
+    let mut intention: Intention = serde_json::from_value(given).map_err(|error| wrong(error.into()))?;
     if !intention.permissions.is_null() {
         intention.permissions = read_permissions(&intention).map_err(Failure::bad_request)?;
     }
@@ -68,6 +74,9 @@ fn read_permissions(intention: &Intention) -> Result<Json, String> {
     let source = json!({"Name": intention.source_name, "Permissions": intention.permissions});
     let entry = json!({"Kind": "service-intentions", "Name": intention.destination_name, "Sources": [source]});
     let parsed = ::config::read_entry(&entry).map_err(|error| error.to_string())?;
+    if let Some(refusal) = parsed.refusal() {
+        return Err(refusal);
+    }
     Ok(parsed.entry.sources().into_iter().next().map(|source| source.permissions).unwrap_or_default())
 }
 
@@ -176,10 +185,7 @@ fn required<'c>(call: &'c Call<'_>, name: &'static str) -> Result<&'c str, Failu
 
 /// Parses the namespace and name in `[namespace/]name`.
 fn split_name(text: &str) -> Result<(String, String), Failure> {
-    let (namespace, name) = text.split_once('/').unwrap_or((DEFAULT_NAMESPACE, text));
-    if name.contains('/') {
-        return Err(Failure::internal(format!("name \"{text}\" is invalid: input can contain at most one '/'")));
-    }
+    let (namespace, name) = model::split_name(text).map_err(Failure::internal)?;
     Ok((namespace.to_owned(), name.to_owned()))
 }
 
@@ -248,7 +254,7 @@ pub async fn authorize(call: &mut Call<'_>) -> Answer {
         return Err(wrong("Target service must be specified".to_owned()));
     }
     let source = match identity(&given.client_cert_uri) {
-        Identity::Service(namespace, service) => (namespace, service),
+        Identity::Service(service) => (DEFAULT_NAMESPACE.to_owned(), service),
         Identity::Other => return Err(wrong("ClientCertURI not a valid Service identifier".to_owned())),
         Identity::None => return Err(wrong("ClientCertURI not a valid Connect identifier".to_owned())),
     };
@@ -268,9 +274,9 @@ pub async fn authorize(call: &mut Call<'_>) -> Answer {
 /// Identity of a certificate.
 #[derive(Debug, PartialEq, Eq)]
 enum Identity {
-    /// Service with its namespace and name.
-    Service(String, String),
-    /// Certificate authority or agent.
+    /// Service with its name.
+    Service(String),
+    /// Certificate authority, agent, or service of another namespace.
     Other,
     /// Unknown identity.
     None,
@@ -280,10 +286,12 @@ enum Identity {
 /// authorities.
 fn identity(uri: &str) -> Identity {
     let Some(rest) = uri.strip_prefix("spiffe://") else { return Identity::None };
+    if let Ok(connect_ca::Identity::Service { name, .. }) = connect_ca::Identity::parse(uri) {
+        return Identity::Service(name);
+    }
     let parts: Vec<&str> = rest.split('/').collect();
     match parts.as_slice() {
-        [_, "ns", namespace, "dc", _, "svc", service] => Identity::Service((*namespace).into(), (*service).into()),
-        [_, "agent", "client", "dc", _, "id", _] | [_] | [_, ""] => Identity::Other,
+        [_, "ns", _, "dc", _, "svc", _] | [_, "agent", "client", "dc", _, "id", _] | [_] | [_, ""] => Identity::Other,
         _ => Identity::None,
     }
 }
@@ -294,8 +302,9 @@ mod tests {
 
     #[test]
     fn identities_are_read() {
-        let service = identity("spiffe://x.consul/ns/default/dc/dc1/svc/web");
-        assert_eq!(service, Identity::Service("default".into(), "web".into()));
+        let service = identity("spiffe://x.consul/ns/default/dc/dc1/svc/web%20api");
+        assert_eq!(service, Identity::Service("web api".into()));
+        assert_eq!(identity("spiffe://x.consul/ns/other/dc/dc1/svc/web"), Identity::Other);
         assert_eq!(identity("spiffe://x.consul/agent/client/dc/dc1/id/x"), Identity::Other);
         assert_eq!(identity("spiffe://x.consul"), Identity::Other);
         assert_eq!(identity("http://foo"), Identity::None);

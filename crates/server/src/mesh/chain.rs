@@ -36,8 +36,8 @@ pub(super) struct Chain {
 pub(super) enum Node {
     /// Routes, each with its next node.
     Router(Vec<(Json, String)>),
-    /// Weights in hundredths of a percent, each with its next node.
-    Splitter(Vec<(i64, String)>),
+    /// Weights in hundredths of a percent, each with its next node and its changes of headers.
+    Splitter(Vec<(i64, String, Json)>),
     /// Target with its failover targets.
     Resolver(Box<Resolver>),
 }
@@ -288,7 +288,7 @@ impl Compiler<'_> {
                     self.resolver(target, false)?
                 }
             };
-            splits.push((weight, next));
+            splits.push((weight, next, model::merge_header_changes(split, &Json::Null)));
         }
         self.nodes.insert(key.clone(), Node::Splitter(splits));
         Ok(Some(key))
@@ -475,7 +475,7 @@ impl Compiler<'_> {
     fn nexts(&self, key: &str) -> Vec<String> {
         match self.nodes.get(key) {
             Some(Node::Router(routes)) => routes.iter().map(|(_, next)| next.clone()).collect(),
-            Some(Node::Splitter(splits)) => splits.iter().map(|(_, next)| next.clone()).collect(),
+            Some(Node::Splitter(splits)) => splits.iter().map(|(_, next, _)| next.clone()).collect(),
             Some(Node::Resolver(_)) | None => Vec::new(),
         }
     }
@@ -487,12 +487,14 @@ impl Compiler<'_> {
             while let Some(Node::Splitter(splits)) = self.nodes.get(&key) {
                 let mut flat = Vec::new();
                 let mut is_nested = false;
-                for (weight, next) in splits {
+                for (weight, next, headers) in splits {
                     if let Some(Node::Splitter(inner)) = self.nodes.get(next) {
                         is_nested = true;
-                        flat.extend(inner.iter().map(|(part, next)| (share(*weight, *part), next.clone())));
+                        flat.extend(inner.iter().map(|(part, next, own)| {
+                            (share(*weight, *part), next.clone(), model::merge_header_changes(headers, own))
+                        }));
                     } else {
-                        flat.push((*weight, next.clone()));
+                        flat.push((*weight, next.clone(), headers.clone()));
                     }
                     if flat.len() > CHAIN_SPLITS_MAX {
                         return Err(self.too_large(&format!("splits more than {CHAIN_SPLITS_MAX} ways")));

@@ -41,7 +41,10 @@ fn node(key: &str, node: &Node) -> Json {
             json!({"Type": "router", "Name": name, "Routes": routes.iter().map(route).collect::<Vec<_>>()})
         }
         Node::Splitter(splits) => {
-            let split = |(weight, next): &(i64, String)| json!({"Weight": percent(*weight), "NextNode": next});
+            let split = |(weight, next, headers): &(i64, String, Json)| match headers {
+                Json::Null => json!({"Weight": percent(*weight), "NextNode": next}),
+                headers => json!({"Definition": headers, "Weight": percent(*weight), "NextNode": next}),
+            };
             json!({"Type": "splitter", "Name": name, "Splits": splits.iter().map(split).collect::<Vec<_>>()})
         }
         Node::Resolver(resolver) => {

@@ -47,7 +47,7 @@ pub(super) fn checked(given: &ConfigEntry) -> Result<ConfigEntry, String> {
         EntryKind::TerminatingGateway => check_terminating(&entry)?,
         _ => newer_rules::check(&entry)?,
     }
-    Ok(entry)
+    model::protection::entry_refusal(&entry).map_or(Ok(entry), Err)
 }
 
 fn fill_in(entry: &mut ConfigEntry) {

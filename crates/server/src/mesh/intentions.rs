@@ -67,24 +67,13 @@ pub(super) fn matching(view: &View, side: IntentionSide, namespace: &str, name: 
 /// Returns `{"Allowed": ...}` with the intention that decided, if any.
 pub(super) fn check(view: &View, caller: &Caller, check: &IntentionCheck) -> Json {
     let (source, destination) = (&check.source, &check.destination);
-    let candidates = matching(view, IntentionSide::Destination, &destination.0, &destination.1);
-    let is_enforced = |intention: &&Intention| intention.source_peer.is_empty() && !intention.dry_run;
-    match candidates.iter().filter(is_enforced).find(|it| it.covers(IntentionSide::Source, &source.0, &source.1)) {
+    let mut candidates = matching(view, IntentionSide::Destination, &destination.0, &destination.1);
+    candidates.retain(|intention| !intention.dry_run);
+    match Intention::effective(candidates).iter().find(|it| it.covers(IntentionSide::Source, &source.0, &source.1)) {
         // An intention with permissions has no action, because its decision depends on the request.
         Some(decisive) => json!({"Allowed": decisive.allows(), "Decisive": decisive.summary()}),
         // The default policy of ACLs decides. The permissions of the one who asks do not matter.
         None => json!({"Allowed": caller.allows_by_default()}),
-    }
-}
-
-/// Splits `[namespace/]name` into namespace and name.
-pub(super) fn split_name(text: &str) -> Result<(&str, &str), String> {
-    match text.split_once('/') {
-        None => Ok((DEFAULT_NAMESPACE, text)),
-        Some((_, name)) if name.contains('/') => {
-            Err(format!("name \"{text}\" is invalid: input can contain at most one '/'"))
-        }
-        Some(parts) => Ok(parts),
     }
 }
 
@@ -135,7 +124,10 @@ pub(super) fn checked(view: &View, given: &Intention, existing: Option<&Intentio
     }
     check_permissions(view, &intention.destination_name, &intention.permissions)?;
     intention.precedence = intention.computed_precedence();
-    Ok(intention)
+    let mut entry = intention.new_entry();
+    entry.set_sources(vec![intention.source()]);
+    entry.fields.insert("JWT".to_owned(), intention.jwt.clone());
+    model::protection::entry_refusal(&entry).map_or(Ok(intention), Err)
 }
 
 fn problems(intention: &Intention) -> Vec<String> {
@@ -235,12 +227,12 @@ fn check_permissions(view: &View, destination: &str, permissions: &Json) -> Resu
         ));
     }
     for (at, permission) in permissions.iter().enumerate() {
-        check_permission(view, permission).map_err(|error| format!("Permissions[{at}].{error}"))?;
+        check_permission(permission).map_err(|error| format!("Permissions[{at}].{error}"))?;
     }
     Ok(())
 }
 
-fn check_permission(view: &View, permission: &Json) -> Result<(), String> {
+fn check_permission(permission: &Json) -> Result<(), String> {
     if !matches!(text(permission, "Action"), "allow" | "deny") {
         return Err("Action must be set to 'allow' or 'deny'".to_owned());
     }
@@ -265,15 +257,7 @@ fn check_permission(view: &View, permission: &Json) -> Result<(), String> {
             ));
         }
     }
-    let providers = permission.get("JWT").map(|jwt| list(jwt, "Providers")).unwrap_or_default();
-    let unknown = |provider: &&Json| view.config_entry(EntryKind::JwtProvider, text(provider, "Name")).is_none();
-    match providers.iter().find(unknown) {
-        Some(provider) => {
-            let name = text(provider, "Name");
-            Err(format!("JWT: there is no jwt-provider config entry \"{name}\"; write it first"))
-        }
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// Returns a hash of the intention's content, which allows clients to detect changes.

@@ -71,6 +71,7 @@ pub(crate) fn evaluate(
         MeshQuery::ExactIntention { source, destination } => {
             let is_it = |it: &Intention| {
                 it.source_peer.is_empty()
+                    && it.source_sameness_group.is_empty()
                     && it.source_name.eq_ignore_ascii_case(source)
                     && it.destination_name.eq_ignore_ascii_case(destination)
             };
@@ -120,7 +121,7 @@ fn documents<T: serde::Serialize>(values: impl Iterator<Item = T>) -> Result<Jso
 fn intention_match(view: &View, side: IntentionSide, names: &[String]) -> Result<Json, RequestError> {
     let mut response = serde_json::Map::new();
     for name in names {
-        let (namespace, bare) = intentions::split_name(name).map_err(failed)?;
+        let (namespace, bare) = model::split_name(name).map_err(failed)?;
         let matching = intentions::matching(view, side, namespace, bare);
         let rendered: Vec<Json> = matching.iter().map(intentions::document).collect();
         response.insert(name.clone(), if rendered.is_empty() { Value::Null } else { Value::Array(rendered) });

@@ -1,0 +1,208 @@
+//! Settings of the service mesh that protect a service: their loss would grant access, weaken encryption or remove a limit.
+//!
+//! Each is enforced, or else refused when it is written. Entries that were restored or replicated have not passed that check,
+//! so proxies also deny the traffic that such a setting concerns.
+
+mod entry;
+mod extension;
+
+pub use entry::{entry_refusal, entry_warning};
+pub use extension::{Direction, Extension, ExtensionKind};
+
+use crate::{Json, merge_central_config, same_name};
+
+/// Keys of a proxy's `Config` that replace the listener for callers or the cluster of the service.
+const INBOUND_OVERRIDES: [&str; 2] = ["envoy_public_listener_json", "envoy_local_cluster_json"];
+/// Keys of an upstream's `Config` that replace its listener or cluster.
+const UPSTREAM_OVERRIDES: [&str; 2] = ["envoy_listener_json", "envoy_cluster_json"];
+/// Default limit of Envoy for the headers of a request, in kilobytes.
+const HEADERS_KB_DEFAULT: u64 = 60;
+
+/// Returns a value of an opaque configuration, where `max_connections` may also be written `MaxConnections`.
+#[must_use]
+pub fn setting(config: &Json, name: &str) -> Json {
+    spellings(config, name).find(|value| !value.is_null()).cloned().unwrap_or_default()
+}
+
+fn spellings<'c>(config: &'c Json, name: &str) -> impl Iterator<Item = &'c Json> {
+    let name = plain(name);
+    config.as_object().into_iter().flatten().filter(move |(key, _)| plain(key) == name).map(|(_, value)| value)
+}
+
+/// Removes underscores and case. Like Consul, it takes the long s and the Kelvin sign for the letters that they fold to.
+fn plain(name: &str) -> String {
+    name.replace('_', "").to_uppercase().to_lowercase()
+}
+
+/// Returns a limit of an opaque configuration, which may be written as text; `None` if it is zero or not set.
+#[must_use]
+pub fn limit(config: &Json, name: &str) -> Option<u64> {
+    let number = |value: &Json| value.as_f64().or_else(|| value.as_str()?.trim().parse().ok());
+    spellings(config, name).filter_map(number).filter(|number| *number > 0.0).map(|number| number.ceil() as u64).min()
+}
+
+/// Returns whether a value contains anything but null, false, zero and empty values.
+#[must_use]
+pub fn is_set(value: &Json) -> bool {
+    match value {
+        Json::Null => false,
+        Json::Bool(value) => *value,
+        Json::Number(number) => number.as_f64() != Some(0.0),
+        Json::String(text) => !text.is_empty(),
+        Json::Array(items) => items.iter().any(is_set),
+        Json::Object(fields) => fields.values().any(is_set),
+    }
+}
+
+fn list(value: &Json) -> &[Json] {
+    value.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+/// Returns the first of these keys that is set in an opaque configuration.
+fn first_set(config: &Json, names: &[&str]) -> Option<String> {
+    names.iter().find(|name| spellings(config, name).any(is_set)).map(|name| (*name).to_owned())
+}
+
+fn refusal(field: &str) -> String {
+    format!("{field} is not supported, and ignoring it could grant access or remove a limit; remove it")
+}
+
+/// Returns the error for the settings of a proxy (`Proxy` of a registration) if no proxy can enforce them.
+#[must_use]
+pub fn proxy_refusal(settings: &Json) -> Option<String> {
+    unsupported(settings).map(|field| refusal(&format!("Proxy.{field}")))
+}
+
+/// Returns the first field that no proxy can enforce, of a registration's `Proxy` or of an entry with defaults for it.
+fn unsupported(settings: &Json) -> Option<String> {
+    let own = first_set(&settings["Config"], &[INBOUND_OVERRIDES, UPSTREAM_OVERRIDES].concat());
+    let of_upstream = |upstream: &Json| first_set(&upstream["Config"], &UPSTREAM_OVERRIDES);
+    let of_upstreams = list(&settings["Upstreams"]).iter().find_map(of_upstream);
+    let extension = Extension::all(settings).find(|extension| extension.kind == ExtensionKind::Unsupported);
+    own.map(|key| format!("Config.{key}"))
+        .or(of_upstreams.map(|key| format!("Upstreams.Config.{key}")))
+        .or(extension.map(|extension| extension.field()))
+        .or(is_set(&settings["RateLimits"]).then(|| "RateLimits".to_owned()))
+}
+
+/// A program that proxies traffic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Program {
+    /// Envoy, which filters the requests of HTTP services.
+    Envoy,
+    /// The built-in proxy or the node proxy, which see only connections.
+    BuiltIn,
+}
+
+/// A proxy with its settings.
+#[derive(Clone, Copy, Debug)]
+pub struct Enforcer<'a> {
+    /// The program.
+    pub program: Program,
+    /// Kind of the proxy's service, such as `connect-proxy`.
+    pub kind: &'a str,
+    /// `Proxy` of its registration, merged with central configuration.
+    pub settings: &'a Json,
+    /// The `mesh` entry; null if there is none.
+    pub mesh: &'a Json,
+}
+
+impl Enforcer<'_> {
+    /// Returns the extensions for traffic in a direction.
+    pub fn extensions(&self, direction: Direction) -> impl Iterator<Item = Extension> {
+        Extension::all(self.settings).filter(move |extension| extension.applies(self.kind, direction))
+    }
+
+    /// Returns the setting because of which all callers must be denied; `None` if everything is enforced.
+    #[must_use]
+    pub fn blocks_callers(&self, is_http: bool) -> Option<String> {
+        let config = &self.settings["Config"];
+        let limits_headers = limit(config, "max_request_headers_kb").is_some_and(|limit| limit < HEADERS_KB_DEFAULT);
+        let misses_requests = is_http && self.program == Program::BuiltIn;
+        let others = [
+            (is_set(&self.settings["RateLimits"]), "RateLimits"),
+            (misses_requests && limits_headers, "MaxRequestHeadersKB"),
+            (misses_requests && self.restricts_requests(), "HTTP of the mesh entry"),
+        ];
+        first_set(config, &INBOUND_OVERRIDES)
+            .or_else(|| self.lost_extension(Direction::Inbound, is_http))
+            .or_else(|| others.into_iter().find(|(applies, _)| *applies).map(|(_, field)| field.to_owned()))
+    }
+
+    /// Returns the setting because of which an upstream with this `Config` must not be called.
+    #[must_use]
+    pub fn blocks_upstream(&self, config: &Json, is_http: bool) -> Option<String> {
+        first_set(config, &UPSTREAM_OVERRIDES)
+            .or_else(|| first_set(&self.settings["Config"], &UPSTREAM_OVERRIDES))
+            .or_else(|| self.lost_extension(Direction::Outbound, is_http))
+    }
+
+    /// Returns whether the `mesh` entry removes headers from requests or rejects requests.
+    fn restricts_requests(&self) -> bool {
+        let normalization = &self.mesh["HTTP"]["Incoming"]["RequestNormalization"];
+        let action = |field: &str| normalization[field].as_str().unwrap_or_default();
+        self.mesh["HTTP"]["SanitizeXForwardedClientCert"] == true
+            || normalization["MergeSlashes"] == true
+            || !matches!(action("HeadersWithUnderscoresAction"), "" | "ALLOW")
+            || !matches!(
+                action("PathWithEscapedSlashesAction"),
+                "" | "IMPLEMENTATION_SPECIFIC_DEFAULT" | "KEEP_UNCHANGED"
+            )
+    }
+
+    fn lost_extension(&self, direction: Direction, is_http: bool) -> Option<String> {
+        let is_lost = |extension: &Extension| match (extension.kind, is_http) {
+            (ExtensionKind::Unsupported, _) => true,
+            (ExtensionKind::Dispensable, _) => false,
+            (ExtensionKind::Lua | ExtensionKind::RateLimit, true) => self.program == Program::BuiltIn,
+            // They filter requests, and this protocol has none.
+            (ExtensionKind::Lua | ExtensionKind::RateLimit, false) => extension.is_required,
+        };
+        self.extensions(direction).find(is_lost).map(|extension| extension.field())
+    }
+}
+
+/// Returns the `Config` of an upstream, also of one that the proxy's registration does not list.
+#[must_use]
+pub fn upstream_config(proxy: &Json, service_defaults: &Json, name: &str) -> Json {
+    let is_it = |upstream: &&Json| upstream["DestinationName"].as_str().is_some_and(|own| same_name(own, name));
+    let own = list(&proxy["Upstreams"]).iter().find(is_it).map_or(&Json::Null, |upstream| &upstream["Config"]);
+    let proxy = serde_json::json!({"Upstreams": [{"DestinationName": name, "Config": own}]});
+    merge_central_config(&proxy, service_defaults.as_object(), None)["Upstreams"][0]["Config"].clone()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn what_a_proxy_cannot_enforce_blocks_its_traffic() {
+        let extension = |name: &str, is_required: bool, arguments: Json| json!({"EnvoyExtensions": [{"Name": name, "Required": is_required, "Arguments": arguments}]});
+        let lua = json!({"Listener": "inbound", "Script": "x"});
+        // Envoy with HTTP and with TCP, then the built-in proxy with both.
+        for (settings, expected) in [
+            (json!({"Config": {"envoy_public_listener_json": "", "EnvoyPublicListenerJSON": "{}"}}), [true; 4]),
+            (json!({"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 1}}}), [true; 4]),
+            (json!({"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 0, "Routes": null}}}), [false; 4]),
+            (json!({"Config": {"max_request_headers_kb": "8"}}), [false, false, true, false]),
+            (extension("builtin/ext-authz", false, Json::Null), [true; 4]),
+            (extension("builtin/otel-access-logging", false, Json::Null), [false; 4]),
+            (extension("builtin/otel-access-logging", true, Json::Null), [true; 4]),
+            (extension("builtin/lua", false, lua.clone()), [false, false, true, false]),
+            (extension("builtin/lua", true, lua), [false, true, true, true]),
+            (extension("builtin/lua", true, json!({"Listener": "outbound", "Script": "x"})), [false; 4]),
+            (extension("builtin/lua", false, json!({"Listener": "in", "Script": "x"})), [true; 4]),
+            (extension("builtin/lua", false, json!({"Skript": "x"})), [true; 4]),
+        ] {
+            let blocks = |(program, is_http)| {
+                let enforcer = Enforcer { program, kind: crate::CONNECT_PROXY, settings: &settings, mesh: &Json::Null };
+                enforcer.blocks_callers(is_http).is_some()
+            };
+            let cases =
+                [(Program::Envoy, true), (Program::Envoy, false), (Program::BuiltIn, true), (Program::BuiltIn, false)];
+            assert_eq!(cases.map(blocks), expected, "{settings}");
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Input whose loss would grant access, weaken encryption or remove a limit is enforced or refused.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::{Duration, SystemTime};
+
+use serde_json::{Value, json};
+use tests::jwt::Signer;
+use tests::{Agent, Program, http};
+
+use crate::vulnerabilities::{MASTER, call, guarded, token};
+
+fn assert_refused(agent: &Agent, path: &str, body: &Value, field: &str) {
+    let response = call(agent, "PUT", path, MASTER, body);
+    assert!(
+        response.status >= 400 && response.text().contains(field),
+        "{body}: {} {}",
+        response.status,
+        response.text()
+    );
+}
+
+fn put(agent: &Agent, path: &str, body: &Value) {
+    let response = call(agent, "PUT", path, MASTER, body);
+    assert_eq!(response.status, 200, "{body}: {}", response.text());
+}
+
+fn entry(kind: &str, name: &str, mut fields: Value) -> Value {
+    (fields["Kind"], fields["Name"]) = (kind.into(), name.into());
+    fields
+}
+
+#[test]
+fn intentions_that_are_not_enforced_are_refused() {
+    let (agent, _dir) = guarded();
+    token(&agent, "any", "");
+    put(&agent, "/v1/config", &entry("service-defaults", "db", json!({"Protocol": "http"})));
+    put(&agent, "/v1/config", &entry("jwt-provider", "login", json!({"JSONWebKeySet": {"Local": {"JWKS": "e30="}}})));
+    let jwt = json!({"Providers": [{"Name": "login"}]});
+    let web = json!([{"Name": "web", "Action": "allow"}]);
+    let needs_jwt = json!([{"Action": "allow", "HTTP": {"PathPrefix": "/"}, "JWT": jwt}]);
+    let misspelled = json!([{"Action": "allow", "HTTP": {"PathPrefx": "/public"}}]);
+    for (fields, field) in [
+        (json!({"JWT": jwt, "Sources": web}), "JWT"),
+        (json!({"JWT": null, "jwt": jwt, "Sources": web}), "JWT"),
+        (json!({"Sources": [{"Name": "web", "Permissions": needs_jwt}]}), "Sources[0].Permissions[0].JWT"),
+        (json!({"Sources": [{"Name": "web", "Permissions": misspelled}]}), "PathPrefx"),
+        (json!({"Sources": [{"Name": "web", "SamenessGroup": "all", "Action": "allow"}]}), "SamenessGroup"),
+    ] {
+        assert_refused(&agent, "/v1/config", &entry("service-intentions", "db", fields), field);
+    }
+    for (body, field) in [
+        (json!({"Action": "allow", "JWT": jwt}), "JWT"),
+        (json!({"Permissions": needs_jwt}), "JWT"),
+        (json!({"Permissions": misspelled}), "PathPrefx"),
+        (json!({"Action": "allow", "SourceSamenessGroup": "all"}), "SamenessGroup"),
+        (json!({"Action": "allow", "SourcePartition": "other"}), "SourcePartition"),
+        (json!({"Action": "allow", "Peer": "west"}), "Peer"),
+    ] {
+        assert_refused(&agent, "/v1/connect/intentions/exact?source=web&destination=db", &body, field);
+    }
+    assert_eq!(call(&agent, "GET", "/v1/connect/intentions", MASTER, &Value::Null).json(), json!([]));
+}
+
+#[test]
+fn settings_of_proxies_that_are_not_enforced_are_refused() {
+    let (agent, _dir) = guarded();
+    token(&agent, "any", "");
+    let authorization = json!({"EnvoyExtensions": [{"Name": "builtin/ext-authz", "Required": true}]});
+    let listener = json!({"Config": {"envoy_public_listener_json": "{}"}});
+    let of_db = |fields| entry("service-defaults", "db", fields);
+    for (body, field) in [
+        (of_db(authorization.clone()), "builtin/ext-authz"),
+        (of_db(json!({"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 1}}})), "RateLimits"),
+        (of_db(json!({"UpstreamConfig": {"Defaults": {"EnvoyClusterJSON": "{}"}}})), "EnvoyClusterJSON"),
+        (of_db(json!({"MaxInboundConections": 1})), "MaxInboundConections"),
+        (entry("proxy-defaults", "global", listener.clone()), "envoy_public_listener_json"),
+        (json!({"Kind": "mesh", "TLS": {"Incoming": {"MinVersion": "TLSv1_3"}}}), "MinVersion"),
+        (json!({"Kind": "mesh", "TLS": {"Outgoing": {"CipherSuites": ["AES"]}}}), "TLS.Outgoing.CipherSuites"),
+        (entry("control-plane-request-limit", "all", json!({"Mode": "enforcing", "ReadRate": 1})), "Mode"),
+        (entry("rate-limit", "global", json!({"config": {"WriteRate": 0}})), "WriteRate"),
+    ] {
+        assert_refused(&agent, "/v1/config", &body, field);
+    }
+    let upstream = json!({"DestinationName": "a", "LocalBindPort": 1, "Config": {"EnvoyListenerJSON": "{}"}});
+    for (mut proxy, field) in [
+        (authorization, "builtin/ext-authz"),
+        (listener, "envoy_public_listener_json"),
+        (json!({"Config": {"envoy_local_clu\u{17f}ter_json": "{}"}}), "envoy_local_cluster_json"),
+        (json!({"Upstreams": [upstream]}), "envoy_listener_json"),
+    ] {
+        let sidecar = json!({"Name": "db", "Port": 1, "Connect": {"SidecarService": {"Proxy": proxy}}});
+        assert_refused(&agent, "/v1/agent/service/register", &sidecar, field);
+        proxy["DestinationServiceName"] = "db".into();
+        let service = json!({"Kind": "connect-proxy", "Service": "db-proxy", "Port": 1, "Proxy": proxy});
+        assert_refused(
+            &agent,
+            "/v1/catalog/register",
+            &json!({"Node": "n", "Address": "::1", "Service": service}),
+            field,
+        );
+    }
+}
+
+#[test]
+fn unknown_fields_and_rules_of_acls_are_refused() {
+    let (agent, _dir) = guarded();
+    token(&agent, "any", "");
+    let identity = json!([{"ServiceName": "web", "Datacenter": "dc2"}]);
+    for (object, body, field) in [
+        ("policy", json!({"Name": "p", "ValidDatacenters": ["dc2"]}), "ValidDatacenters"),
+        ("policy", json!({"Name": "p", "Rules": r#"servce "db" { policy = "deny" }"#}), "servce"),
+        (
+            "policy",
+            json!({"Name": "p", "Rules": r#"service "db" { policy = "read" intention = "deny" }"#}),
+            "intention",
+        ),
+        ("token", json!({"ExpirationTLL": "1h"}), "ExpirationTLL"),
+        ("token", json!({"ExpirationTTL": ["1h"]}), "ExpirationTTL"),
+        ("role", json!({"Name": "r", "ServiceIdentities": identity}), "Datacenter"),
+        ("binding-rule", json!({"AuthMethod": "m", "Selectors": "a == b"}), "Selectors"),
+        ("auth-method", json!({"Name": "m", "MaxTTL": "1h"}), "MaxTTL"),
+        ("create", json!({"Name": "old", "Rule": "x"}), "Rule"),
+    ] {
+        assert_refused(&agent, &format!("/v1/acl/{object}"), &body, field);
+    }
+}
+
+#[test]
+fn acls_certificates_and_intentions_agree_on_names() {
+    let (agent, _dir) = guarded();
+    let secret = token(&agent, "others", r#"service_prefix "" { policy = "write" } service "kdb" { policy = "deny" }"#);
+    for name in ["kdb", "KDB", "%E2%84%AAdb"] {
+        let response = call(&agent, "GET", &format!("/v1/agent/connect/ca/leaf/{name}"), &secret, &Value::Null);
+        assert_eq!(response.status, 403, "{name}");
+    }
+    let sources = json!([{"Name": "*", "Action": "allow"}, {"Name": "wéb k", "Action": "deny"}]);
+    put(&agent, "/v1/config", &entry("service-intentions", "team/api", json!({"Sources": sources})));
+    for (name, is_allowed) in [("w%C3%A9b%20k", false), ("W%C3%89B%20%E2%84%AA", false), ("web", true)] {
+        let body = json!({"Target": "Team/API", "ClientCertURI": format!("spiffe://x/ns/default/dc/dc1/svc/{name}")});
+        let verdict = call(&agent, "POST", "/v1/agent/connect/authorize", MASTER, &body).json();
+        assert_eq!(verdict["Authorized"], is_allowed, "{name}");
+    }
+    let path = "/v1/connect/intentions/match?by=destination&name=default/team/api";
+    assert_eq!(call(&agent, "GET", path, MASTER, &Value::Null).json()["default/team/api"][0]["Action"], "deny");
+}
+
+#[test]
+fn a_claim_that_is_absent_selects_no_rule() {
+    let (agent, _dir) = guarded();
+    token(&agent, "any", "");
+    let signer = Signer::new();
+    let config = json!({
+        "JWTValidationPubKeys": [signer.public_key], "JWTSupportedAlgs": ["ES256"],
+        "ClaimMappings": {"job": "job", "service": "service"}, "ListClaimMappings": {"groups": "groups"},
+    });
+    put(&agent, "/v1/acl/auth-method", &json!({"Name": "m", "Type": "jwt", "Config": config}));
+    for (name, selector) in [
+        ("a", r#""service" in value"#),
+        ("b", r#"value.service != """#),
+        ("c", r#"not (value.service == "x")"#),
+        ("d", r#""guests" not in list.groups"#),
+        ("e${value.service}", ""),
+        ("without", r#""service" not in value"#),
+        ("either", r#"value.service == "x" or value.job == "j""#),
+    ] {
+        let rule = json!({"AuthMethod": "m", "BindType": "service", "BindName": name, "Selector": selector});
+        put(&agent, "/v1/acl/binding-rule", &rule);
+    }
+    let identities = |mut claims: Value| {
+        let now = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
+        (claims["iat"], claims["exp"]) = (now.into(), (now + 600).into());
+        let body = json!({"AuthMethod": "m", "BearerToken": signer.sign(&claims)});
+        let token = call(&agent, "POST", "/v1/acl/login", "", &body).json();
+        let all = token["ServiceIdentities"].as_array().into_iter().flatten();
+        let mut names: Vec<&str> = all.filter_map(|identity| identity["ServiceName"].as_str()).collect();
+        names.sort_unstable();
+        names.join(" ")
+    };
+    assert_eq!(identities(json!({"job": "j"})), "either without");
+    assert_eq!(identities(json!({"service": "s", "groups": []})), "a b c d es");
+}
+
+#[test]
+fn configured_limits_of_http_are_enforced() {
+    let limits = "-hcl=limits { http_max_request_body_size = 500 } http_config { max_header_bytes = 8192 }";
+    let agent = Agent::server(&Program::ours(), &[limits]);
+    let body = json!({"Name": "x".repeat(600)}).to_string();
+    assert_eq!(agent.request("PUT", "/v1/session/create", body.as_bytes()).expect("a response").status, 413);
+    let large = [("X-Large", &*"x".repeat(20_000))];
+    let response = http::request(agent.address().port(8500), "GET", "/v1/status/leader", &large, b"");
+    assert!(!response.is_ok_and(|response| response.status != 431));
+
+    let agent =
+        Agent::start(&Program::ours(), &["-dev", r#"-hcl=http_config { read_timeout = "3s" write_timeout = "4s" }"#]);
+    agent.wait_for_leader();
+    for request in [
+        "GET /v1/status/leader HTTP/1.1\r\n",
+        "PUT /v1/kv/a HTTP/1.1\r\nContent-Length: 9\r\n\r\n",
+        "GET /v1/kv/a?index=999999 HTTP/1.1\r\n\r\n",
+    ] {
+        let mut stream = TcpStream::connect(agent.address().port(8500)).expect("a connection");
+        // Shorter than the built-in timeouts.
+        stream.set_read_timeout(Some(Duration::from_secs(50))).expect("a timeout");
+        stream.write_all(request.as_bytes()).expect("a connection");
+        stream.read_to_end(&mut Vec::new()).unwrap_or_else(|error| panic!("{request}: {error}"));
+    }
+}
