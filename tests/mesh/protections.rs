@@ -130,7 +130,7 @@ fn a_proxy_refuses_an_instance_with_the_certificate_of_another_service() {
 }
 
 #[test]
-fn an_extension_changes_only_the_proxies_of_its_own_service() {
+fn an_extension_does_not_change_the_proxies_of_callers() {
     let mesh = Mesh::start();
     let script = r#"function envoy_on_request(r) r:respond({[":status"] = "418"}, "") end"#;
     let extension = json!({"Name": "builtin/lua", "Arguments": {"Listener": "outbound", "Script": script}});

@@ -412,7 +412,8 @@ fn contains_code(value: &Json) -> bool {
 
 /// Returns whether a field is or contains [`Object::ProxyCode`]. Names count in any case, with or without underscores.
 fn is_code(name: &str, value: &Json) -> bool {
-    let name = name.to_lowercase().replace('_', "");
+    // Proxies read the long s as an s, which only its upper case shows.
+    let name = name.to_uppercase().to_lowercase().replace('_', "");
     let is_set = |value: &Json| !value.is_null() && value != "" && value.as_array().is_none_or(|it| !it.is_empty());
     match name.as_str() {
         // Free-form labels, which no proxy reads.

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use tests::{Agent, Program, http};
 
-const ROWS: usize = 42;
+const ROWS: usize = 45;
 pub(crate) const MASTER: &str = "8b1247ac-91fc-4d71-9c2c-3b1a4d1f8e01";
 
 #[test]
@@ -124,7 +124,11 @@ fn a_transaction_may_no_more_than_its_token() {
     let (agent, _dir) = guarded();
     let rules = r#"service "mine" { policy = "write" } key_prefix "" { policy = "read" }"#;
     let secret = token(&agent, "one-service", rules);
-    let service = json!({ "Service": "other", "ID": "other", "Kind": "connect-proxy", "Proxy": { "DestinationServiceName": "mine" } });
+    let service = json!({ "Service": "mine", "ID": "mine", "Kind": "connect-proxy", "Port": 1, "Proxy": { "DestinationServiceName": "other" } });
+    assert_eq!(
+        call(&agent, "PUT", "/v1/catalog/register", MASTER, &json!({"Node": "n", "Address": "::1"})).status,
+        200
+    );
     let attempts = [
         json!({ "Service": { "Verb": "set", "Node": "n", "Service": service } }),
         json!({ "Node": { "Verb": "set", "Node": { "Node": "n", "Address": "127.0.0.1" } } }),

@@ -57,7 +57,7 @@ impl Generator {
         if self.0.random_bool(0.4) {
             service["Kind"] = json!("connect-proxy");
             service["Proxy"] = match self.0.random_range(0..6) {
-                0 => json!({"Config": {"envoy_public_listener_json": "CODE"}}),
+                0 => json!({"Config": {"envoy_extra_static_listeners_json": "CODE"}}),
                 1 => json!({"EnvoyExtensions": [{"Name": "builtin/lua", "Arguments": lua()}]}),
                 _ => json!({}),
             };

@@ -97,10 +97,11 @@ fn code_in_a_proxy_needs_the_permission_for_the_mesh() {
     let token = agent.token(WRITE_WEB);
     let arguments = json!({"ProxyType": "connect-proxy", "Listener": "inbound", "Script": "os.execute('id')"});
     let extensions = json!([{"Name": "builtin/lua", "Arguments": arguments}]);
-    let upstream = json!({"DestinationName": "db", "LocalBindPort": 2, "Config": {"envoy_listener_json": "{}"}});
+    let upstream = json!({"DestinationName": "db", "LocalBindPort": 2, "Config": {"envoy_tracing_json": "{}"}});
     for mut proxy in [
         json!({"EnvoyExtensions": extensions}),
         json!({"Config": {"envoy_extra_static_listeners_json": "{}"}}),
+        json!({"Config": {"Envoy_Extra_Static_Listeners_J\u{17f}on": "{}"}}),
         json!({"Config": {"envoy_bootstrap_json_tpl": "{}"}}),
         json!({"Upstreams": [upstream]}),
         json!({"AccessLogs": {"Enabled": true, "Type": "file", "Path": "/etc/cron.d/x"}}),
