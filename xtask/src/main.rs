@@ -6,6 +6,7 @@ mod clients;
 mod conda;
 mod crds;
 mod down;
+mod failures;
 mod faults;
 mod fuzz;
 mod go;

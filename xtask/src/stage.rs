@@ -26,8 +26,14 @@ pub struct Outcome {
     pub is_ok: bool,
     pub count: Count,
     pub seconds: f64,
-    /// Names of the tests that failed.
-    pub failed_tests: Vec<String>,
+    pub failed_tests: Vec<FailedTest>,
+}
+
+/// Test that failed.
+pub struct FailedTest {
+    pub name: String,
+    /// First lines of its message.
+    pub message: Vec<String>,
 }
 
 /// The log of a running stage.
@@ -106,7 +112,12 @@ pub fn run(name: &'static str, body: impl FnOnce(&Log) -> Result<()>) -> Result<
             );
         }
     }
-    Ok(Outcome { name, is_ok: result.is_ok(), count, seconds, failed_tests: failed_tests(&text) })
+    let with_message = |name: String| {
+        let message = crate::failures::message(&text, &name).into_iter().map(str::to_owned).collect();
+        FailedTest { name, message }
+    };
+    let failed_tests = failed_tests(&text).into_iter().map(with_message).collect();
+    Ok(Outcome { name, is_ok: result.is_ok(), count, seconds, failed_tests })
 }
 
 /// Returns the names of the failed tests in the output of Cargo, and of Node.js in TAP format.

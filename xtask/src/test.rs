@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Result, bail};
 
-use crate::stage::{self, Log, Outcome};
+use crate::stage::{self, FailedTest, Log, Outcome};
 use crate::{
     clients, crds, go_client, instructions, kubernetes, mesh, operator, reference, standalone, supply_chain, ui,
 };
@@ -13,7 +13,8 @@ use crate::{parallel, stage_times, tidy, tools};
 /// Name and function of a stage.
 type Stage = (&'static str, fn(&Log) -> Result<()>);
 
-/// Stages that keep all cores busy, or compare response times with those of Consul. They run first, one after the other.
+/// Stages that keep all cores busy, or need timely responses: `conformance` compares response times with those of
+/// Consul, and the tests of `go-client` have fixed time limits. They run first, one after the other.
 const ALONE: &[Stage] = &[
     ("format", format),
     ("clippy", clippy),
@@ -24,12 +25,12 @@ const ALONE: &[Stage] = &[
     ("unit", unit),
     ("instructions", instructions::stage),
     ("conformance", conformance),
+    ("go-client", go_client::run),
 ];
 
 /// Stages that use the loopback interface of this machine, and wait most of the time.
 const ON_LOOPBACK: &[Stage] = &[
     ("cluster", cluster),
-    ("go-client", go_client::run),
     ("mesh", mesh::run),
     ("clients", clients::run),
     ("tools", standalone::run),
@@ -74,8 +75,9 @@ pub fn run(names: &[String]) -> Result<()> {
         stage_times::compare_and_store(&outcomes)?;
     }
     for outcome in &outcomes {
-        for test in &outcome.failed_tests {
-            println!("FAIL  {:<14} {test}", outcome.name);
+        for FailedTest { name, message } in &outcome.failed_tests {
+            println!("FAIL  {:<14} {name}", outcome.name);
+            message.iter().for_each(|line| println!("      {line}"));
         }
     }
     let total = |count: fn(&Outcome) -> u64| outcomes.iter().map(count).sum::<u64>();
