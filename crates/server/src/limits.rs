@@ -5,6 +5,9 @@ use std::time::Duration;
 /// Period to which the limit on mass failures applies.
 pub const FAILURE_WINDOW: Duration = Duration::from_secs(60);
 
+/// Time for which a leader keeps a node that it has never seen in gossip. Agents retry to join every 30 s.
+pub const UNKNOWN_NODE_GRACE: Duration = Duration::from_secs(120);
+
 /// Default duration of blocking queries.
 pub const WAIT_DEFAULT: Duration = Duration::from_secs(300);
 

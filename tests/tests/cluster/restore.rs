@@ -361,3 +361,21 @@ fn hostile_archives_are_refused_with_their_reason_and_cost_nothing() {
     assert_eq!(restored.status, 200, "{}", restored.text());
     assert_eq!(agent.request("GET", "/v1/kv/a?raw", b"").expect("an answer").text(), "archived");
 }
+
+#[test]
+fn nodes_and_their_locks_survive_a_restore_into_a_new_cluster() {
+    let old = Agent::server(&Program::ours(), &["-node=old"]);
+    old.wait_until_registered("old");
+    let session: Value = serde_json::from_str(&old.put("/v1/session/create", "{}")).expect("a session");
+    old.put(&format!("/v1/kv/lock?acquire={}", session["ID"].as_str().expect("its ID")), "");
+    let archive = old.request_with_retry("GET", "/v1/snapshot", b"").body;
+
+    let new = Agent::server(&Program::ours(), &["-node=new"]);
+    new.request_with_retry("PUT", "/v1/snapshot", &archive);
+    eventually("the reconciliation", TIMEOUT, || match new.get_json("/v1/catalog/service/consul") {
+        servers if servers[0]["Node"] == "new" && servers[1].is_null() => Ok(()),
+        servers => Err(servers.to_string()),
+    });
+    assert_eq!(new.get_json("/v1/kv/lock")[0]["Session"], session["ID"]);
+    assert_eq!(new.get_json("/v1/health/node/old")[0]["Status"], "passing");
+}

@@ -5,6 +5,7 @@
 mod mesh;
 mod peering;
 mod replication;
+mod unknown_nodes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +26,7 @@ use telemetry::{Counter, Timer};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
+use self::unknown_nodes::UnknownNodes;
 use crate::server::Server;
 
 /// Maximum interval between two complete reconciliations of gossip and catalog, as in Consul.
@@ -131,8 +133,8 @@ async fn lead(context: &LeaderContext) {
     let mut reaper = TombstoneReaper::new();
     let started = Instant::now();
     let mut next_pass = started;
-    let mut members =
-        Members { limiter: FailureLimiter::new(context.failure_limit_percent), started, is_limiting: false };
+    let limiter = FailureLimiter::new(context.failure_limit_percent);
+    let mut members = Members { limiter, unknown: UnknownNodes::default(), started, is_limiting: false };
     loop {
         tokio::select! {
             () = tokio::time::sleep_until(next_pass) => {
@@ -172,6 +174,7 @@ async fn write_autopilot(context: &LeaderContext) {
 /// State of the member reconciliation during one term of leadership.
 struct Members {
     limiter: FailureLimiter,
+    unknown: UnknownNodes,
     /// Start of the leadership, used as time zero of the failure limit.
     started: Instant,
     /// The limit is active; used to log changes only once.
@@ -194,7 +197,7 @@ impl Members {
     }
 
     /// Executes one reconciliation. Returns `None` if it failed, and otherwise the time at which the failure limit
-    /// allows further changes, if any are pending.
+    /// or the end of a grace period allows further changes, if any are pending.
     async fn pass(&mut self, context: &LeaderContext) -> Option<Option<Instant>> {
         // Wait for the writes of earlier leaders, so that their work is not repeated.
         let started = std::time::Instant::now();
@@ -204,7 +207,9 @@ impl Members {
         let members: Vec<AgentMember> =
             context.lan.members().iter().map(|member| member_tags::agent_member(member)).collect();
         let view = context.raft.reader().view();
-        let writes = reconcile(&view, &members, &context.node, &context.datacenter);
+        let mut writes = reconcile(&view, &members, &context.node, &context.datacenter);
+        let servers: Vec<_> = context.raft.members().into_iter().map(|member| member.id).collect();
+        let grace_ends = self.unknown.hold_back(&mut writes, &view, &members, &servers, self.started.elapsed());
         let plan = self.limiter.plan(writes, &view, &members, &context.datacenter, self.started.elapsed());
         self.report(&plan);
         for write in plan.free {
@@ -215,7 +220,7 @@ impl Members {
             self.limiter.turned(self.started.elapsed());
             done?;
         }
-        Some(plan.again_at.map(|at| self.started + at))
+        Some(plan.again_at.into_iter().chain(grace_ends).min().map(|at| self.started + at))
     }
 
     /// Updates the metric for nodes held back by the failure limit, and logs when the limit becomes active or inactive.
