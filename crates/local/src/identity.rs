@@ -59,7 +59,10 @@ pub fn load_node_id(data_dir: Option<&Path>, configured: Option<&str>) -> Result
         return Ok(node_id(stored));
     }
     let id = node_id(configured.unwrap_or_else(Uuid::new_v4));
-    write_durably(&path, id.as_bytes())?;
+    // An agent must be able to restart on a full disk.
+    if configured.is_none() || read_stored(&path).ok().flatten() != configured {
+        write_durably(&path, id.as_bytes())?;
+    }
     Ok(id)
 }
 
@@ -114,6 +117,17 @@ mod tests {
         let given = "5ca1ab1e-0000-4000-8000-000000000001";
         assert_eq!(&*load_node_id(Some(dir.path()), Some(given)).expect("the given one"), given);
         assert_eq!(&*load_node_id(Some(dir.path()), None).expect("now kept"), given);
+    }
+
+    #[test]
+    fn an_unchanged_node_id_is_not_written_again() {
+        use std::os::unix::fs::MetadataExt as _;
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let id = load_node_id(Some(dir.path()), None).expect("a new one");
+        let file = || std::fs::metadata(dir.path().join("node-id")).expect("it exists").ino();
+        let before = file();
+        assert_eq!(load_node_id(Some(dir.path()), Some(&id)).expect("the same one"), id);
+        assert_eq!(file(), before);
     }
 
     #[test]
