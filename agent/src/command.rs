@@ -70,6 +70,9 @@ fn prepare(mut loaded: Loaded) -> Result<(Loaded, Runtime)> {
     let config = &mut loaded.config;
     if let Some(dir) = &config.data_dir {
         fs::create_dir_all(dir).with_context(|| format!("cannot create the data directory {}", dir.display()))?;
+        if config.server {
+            raft::storage::RaftFiles::new(dir).refuse_consul()?;
+        }
         check_layout(dir)?;
     }
     if config.node_id_from_name && config.node_id.is_none() {

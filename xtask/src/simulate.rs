@@ -20,7 +20,7 @@ Usage: cargo xtask simulate [OPTIONS]
   --seed=N       Repeat one schedule and print its result
   --jobs=N       Concurrent processes (one per core)
   --broken=NAME  Inject a bug into the servers, and fail unless a schedule finds it:
-                 no-sync, stale-read, no-lock-delay or lost-wake-up
+                 no-sync, stale-read, no-lock-delay, lost-wake-up, no-receipt or forgetful-vote
 
 SIMULATION_TRACE=1 prints all events, SIMULATION_LOG=debug the server logs.
 ";

@@ -372,6 +372,7 @@ pub fn thaw(disk: usize) {
 /// were lost completely or in part.
 pub fn cut_power(disk: usize, random: &mut StdRng) -> usize {
     let Some(unsynced) = with(|disks| std::mem::take(&mut disks.disks[disk].unsynced)) else { return 0 };
+    fault_injection::count_power_failure();
     let names = unsynced.iter().filter(|change| change.dir().is_some()).count();
     let durable_names = random.random_range(0..=names);
     IS_UNTRACKED.set(true);
@@ -388,6 +389,15 @@ pub fn cut_power(disk: usize, random: &mut StdRng) -> usize {
     }
     IS_UNTRACKED.set(false);
     lost
+}
+
+/// Makes everything on a disk durable, and then changes its files without the knowledge of its server.
+pub fn change_durably(disk: usize, change: impl FnOnce()) {
+    // Dropped outside the closure, because closing a handle uses the disks again.
+    drop(with(|disks| std::mem::take(&mut disks.disks[disk].unsynced)));
+    IS_UNTRACKED.set(true);
+    change();
+    IS_UNTRACKED.set(false);
 }
 
 /// Reverts a change, or a random part of it. Returns whether anything was lost.

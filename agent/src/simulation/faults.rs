@@ -1,4 +1,4 @@
-//! Random faults: crashes, power failures, partitions, pauses, full and slow disks, and new addresses.
+//! Random faults: crashes, power failures, partitions, pauses, full, slow and damaged disks, and new addresses.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use server::request::{Action, Cluster};
 use super::clients::send;
 use super::servers::{all, give_new_address, kill, start};
 use super::world::{self, CLIENTS, FaultConditions};
-use super::{disk, host};
+use super::{damage, disk, host};
 
 /// Maximum delay between two faults.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
@@ -53,14 +53,20 @@ pub fn change_conditions() {
 }
 
 /// Injects faults until `end`, in nanoseconds since the start, and counts them.
-pub fn inject_faults(end: u64) {
+///
+/// A run either damages files or removes servers, because a cluster of two cannot always repair a damaged one.
+pub fn inject_faults(end: u64, damages: bool) {
     if host::now() >= end {
         return;
     }
     world::with(|world| world.faults += 1);
-    one_fault();
+    if damages && between(0, 2) == 0 {
+        damage_files(end)
+    } else {
+        one_fault(!damages)
+    }
     let pause = Duration::from_millis(between(50, PAUSE_MAX.as_millis() as u64));
-    world::after(pause, move || inject_faults(end));
+    world::after(pause, move || inject_faults(end, damages));
 }
 
 fn restart_later(server: usize, most_ms: u64) {
@@ -68,7 +74,26 @@ fn restart_later(server: usize, most_ms: u64) {
     world::after(pause, move || start(server));
 }
 
-fn one_fault() {
+/// Damages the files of a server. Half of the time, another server has missed the last writes and the leader fails.
+fn damage_files(end: u64) {
+    if chance() {
+        return damage::strike(victim());
+    }
+    let behind = some_server();
+    kill(behind, false, false);
+    world::after(Duration::from_millis(between(300, 2000)), move || {
+        start(behind);
+        if host::now() < end {
+            let leader = leader();
+            let damaged = all().find(|server| ![leader, behind].contains(server));
+            damaged.into_iter().for_each(damage::strike);
+            kill(leader, false, false);
+            restart_later(leader, 5000);
+        }
+    });
+}
+
+fn one_fault(removes: bool) {
     let server = victim();
     let kind = between(0, 13);
     world::with(|world| world.note(&format!("fault {kind} at {server}")));
@@ -123,7 +148,7 @@ fn one_fault() {
             // Servers that were initially off join. Others may be removed while enough remain.
             match id {
                 None => start(server),
-                Some(id) if all().len() > 3 && between(0, 3) == 0 => {
+                Some(id) if removes && all().len() > 3 && between(0, 3) == 0 => {
                     cluster(Cluster::RemovePeer { id, address: String::new() });
                 }
                 Some(_) => {}

@@ -6,6 +6,7 @@
 //! one. `SIMULATION_TRACE=1` prints the events, `SIMULATION_LOG=debug` the log of the servers.
 
 mod clients;
+mod damage;
 mod disk;
 mod faults;
 mod host;

@@ -20,11 +20,13 @@ const LAST_WORK: Duration = Duration::from_secs(15);
 const CONVERGENCE: Duration = Duration::from_secs(30);
 
 /// Bugs that the simulation must detect when they are injected, by name.
-const FLAWS: [(&str, InjectedBug); 4] = [
+const FLAWS: [(&str, InjectedBug); 6] = [
     ("no-sync", InjectedBug::NoSync),
     ("stale-read", InjectedBug::StaleRead),
     ("no-lock-delay", InjectedBug::NoLockDelay),
     ("lost-wake-up", InjectedBug::LostWakeUp),
+    ("no-receipt", InjectedBug::NoReceipt),
+    ("forgetful-vote", InjectedBug::ForgetfulVote),
 ];
 
 thread_local! {
@@ -92,7 +94,7 @@ fn run(seed: u64, root: &Path) -> Verdict {
 
     let inject_faults = Duration::from_secs(random.random_range(FAULT_TIME.0..FAULT_TIME.1));
     let heal = inject_faults.as_nanos() as u64;
-    world::after(Duration::from_secs(random.random_range(0..4)), move || faults::inject_faults(heal));
+    world::after(Duration::from_secs(random.random_range(0..4)), move || faults::inject_faults(heal, seed % 2 == 1));
     world::run_until(heal);
     faults::heal();
     let end = heal + LAST_WORK.as_nanos() as u64;

@@ -69,6 +69,11 @@ fn name_of(server: usize) -> String {
     format!("server-{server}")
 }
 
+/// Returns the data directory of a server.
+pub fn data_dir(server: usize) -> PathBuf {
+    with(|fleet| fleet.plan.root.join((server - 1).to_string()))
+}
+
 /// Applies the settings and starts gossip.
 pub fn prepare(plan: Plan) {
     with(|fleet| *fleet = Fleet { plan, ..Fleet::default() });
@@ -88,7 +93,7 @@ pub fn start(server: usize) {
 }
 
 async fn serve(server: usize, address: SocketAddr, plan: Plan) {
-    let dir = plan.root.join((server - 1).to_string());
+    let dir = data_dir(server);
     let pool = ConnectionPool::with_transport(world::transport);
     let directory = Directory::new(pool.clone(), Some(dir.join("servers.json")));
     let settings = RaftSettings {

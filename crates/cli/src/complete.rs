@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn commands_and_flags_are_completed() {
         assert_eq!(of("consul m"), ["maint", "members", "monitor"]);
-        assert_eq!(of("consul operator raft "), ["list-peers", "recover", "remove-peer", "transfer-leader"]);
+        assert_eq!(of("consul operator raft "), ["list-peers", "recover", "remove-peer", "repair", "transfer-leader"]);
         assert_eq!(of("consul operator raft"), ["raft"]);
         assert_eq!(of("consul -"), TOP_FLAGS);
         assert_eq!(of("consul kv get -rec"), ["-recurse"]);

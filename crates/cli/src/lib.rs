@@ -145,6 +145,7 @@ pub static COMMANDS: &[Command] = &[
     operator::autopilot::STATE,
     operator::raft::COMMAND,
     operator::recover::COMMAND,
+    operator::repair::COMMAND,
     operator::raft::LIST_PEERS,
     operator::raft::REMOVE_PEER,
     operator::raft::TRANSFER_LEADER,

@@ -25,11 +25,16 @@ pub enum InjectedBug {
     NoLockDelay,
     /// Blocking queries miss some changes.
     LostWakeUp,
+    /// Damage in the last segment of the log counts as an interrupted write.
+    NoReceipt,
+    /// A server that has lost its log votes for any candidate.
+    ForgetfulVote,
 }
 
 thread_local! {
     static DISK_DELAY: Cell<Option<fn() -> Duration>> = const { Cell::new(None) };
     static BUG: Cell<Option<InjectedBug>> = const { Cell::new(None) };
+    static POWER_FAILURES: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Marks this thread as simulated until it ends. `disk_delay` returns the duration of the next disk operation.
@@ -59,4 +64,15 @@ pub fn set_bug(bug: Option<InjectedBug>) {
 #[must_use]
 pub fn has(bug: InjectedBug) -> bool {
     cfg!(debug_assertions) && BUG.get() == Some(bug)
+}
+
+/// Counts a simulated power failure.
+pub fn count_power_failure() {
+    POWER_FAILURES.set(POWER_FAILURES.get() + 1);
+}
+
+/// Returns the number of simulated power failures on this thread, which stands in for the boot ID.
+#[must_use]
+pub fn power_failures() -> u64 {
+    POWER_FAILURES.get()
 }

@@ -1,13 +1,14 @@
 //! Handler for Raft requests from other servers.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use bytes::Bytes;
 use openraft::Raft;
 use openraft::error::Fatal;
-use openraft::raft::{AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse};
+use openraft::raft::{
+    AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+};
 use rpc::message::{self, Method};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -16,39 +17,33 @@ use super::codec::get_append;
 use super::network::SnapshotPiece;
 use super::snapshot::{IncomingSnapshot, SnapshotStore};
 use super::state_machine::{Snapshot, StateMachine};
+use super::storage::rejoin::Rejoin;
 use super::types::TypeConfig;
 use super::{blocking, metrics};
 
 /// Time of the last contact with a leader.
-#[derive(Debug)]
-pub struct LastContact {
-    started: Instant,
-    /// Milliseconds since `started`, plus one; 0 means never.
-    last_contact: AtomicU64,
-}
-
-impl Default for LastContact {
-    fn default() -> Self {
-        Self { started: Instant::now(), last_contact: AtomicU64::new(0) }
-    }
-}
+#[derive(Debug, Default)]
+pub struct LastContact(Mutex<Option<tokio::time::Instant>>);
 
 impl LastContact {
-    fn now(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX - 1)
+    fn note(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(tokio::time::Instant::now());
     }
 
-    fn note(&self) {
-        self.last_contact.store(self.now() + 1, Ordering::Relaxed);
+    /// Returns the time of the last contact; `None` if there was none.
+    pub(super) fn at(&self) -> Option<tokio::time::Instant> {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the milliseconds since the last contact; `None` if there was none.
     #[must_use]
     pub fn millis(&self) -> Option<u64> {
-        let last_contact = self.last_contact.load(Ordering::Relaxed);
-        (last_contact > 0).then(|| self.now().saturating_sub(last_contact - 1))
+        self.at().map(|at| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX))
     }
 }
+
+/// Response of a server that must not vote.
+const REJOINING: &str = "this server does not vote until it has fetched the state that it lost through damaged files";
 
 /// Handler for Raft requests from other servers. Clones share it.
 #[derive(Clone)]
@@ -57,6 +52,7 @@ pub struct Inbound {
     snapshots: SnapshotStore,
     receiving: Arc<tokio::sync::Mutex<Option<(u64, IncomingSnapshot)>>>,
     last_contact: Arc<LastContact>,
+    rejoin: Rejoin,
 }
 
 impl Inbound {
@@ -64,27 +60,16 @@ impl Inbound {
         raft: Raft<TypeConfig, StateMachine>,
         snapshots: SnapshotStore,
         last_contact: Arc<LastContact>,
+        rejoin: Rejoin,
     ) -> Self {
-        Self { raft, snapshots, receiving: Arc::default(), last_contact }
+        Self { raft, snapshots, receiving: Arc::default(), last_contact, rejoin }
     }
 
     /// Handles a request. The argument and the response are encoded.
     pub async fn handle(&self, method: Method, payload: Bytes) -> Bytes {
         match method {
-            Method::Append => {
-                let request = match get_append(payload) {
-                    Ok(request) => request,
-                    Err(error) => return refuse(&error),
-                };
-                let (started, is_heartbeat) = (Instant::now(), request.entries.is_empty());
-                let response = self.raft.append_entries(request).await;
-                (if is_heartbeat { &metrics::HEARTBEAT } else { &metrics::APPENDED }).since(started);
-                if matches!(&response, Ok(response) if !matches!(response, AppendEntriesResponse::HigherVote(_))) {
-                    self.last_contact.note();
-                }
-                reply(response)
-            }
-            Method::Vote => match read(&payload) {
+            Method::Append => self.append(payload).await,
+            Method::Vote => match self.read_vote(&payload) {
                 Ok(request) => {
                     let started = Instant::now();
                     let response = self.raft.vote(request).await;
@@ -93,10 +78,11 @@ impl Inbound {
                 }
                 Err(refusal) => refusal,
             },
-            Method::PreVote => match read(&payload) {
+            Method::PreVote => match self.read_vote(&payload) {
                 Ok(request) => reply(self.raft.pre_vote(request).await),
                 Err(refusal) => refusal,
             },
+            Method::TransferLeader if self.rejoin.is_active() => refuse(&REJOINING),
             Method::TransferLeader => match read(&payload) {
                 Ok(request) => reply(self.take_over(request).await),
                 Err(refusal) => refusal,
@@ -115,6 +101,34 @@ impl Inbound {
             | Method::Push
             | Method::AutoConfig => refuse(&"not a Raft method"),
         }
+    }
+
+    async fn append(&self, payload: Bytes) -> Bytes {
+        let request = match get_append(payload) {
+            Ok(request) => request,
+            Err(error) => return refuse(&error),
+        };
+        let (started, is_heartbeat) = (Instant::now(), request.entries.is_empty());
+        // The previous entry of a heartbeat is one that this server has acknowledged, so it is durable as well.
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let completes = self.rejoin.is_completed_by(&request.vote, last, request.leader_commit);
+        let response = self.raft.append_entries(request).await;
+        (if is_heartbeat { &metrics::HEARTBEAT } else { &metrics::APPENDED }).since(started);
+        if matches!(&response, Ok(response) if !matches!(response, AppendEntriesResponse::HigherVote(_))) {
+            self.last_contact.note();
+        }
+        if completes && matches!(response, Ok(AppendEntriesResponse::Success)) {
+            let rejoin = self.rejoin.clone();
+            // In its own task, because the leader can cancel this request.
+            tokio::spawn(async move { rejoin.end().await });
+        }
+        reply(response)
+    }
+
+    /// Decodes a request for a vote, and refuses it if the candidate may lack entries that this server has forgotten.
+    fn read_vote(&self, payload: &[u8]) -> Result<VoteRequest<TypeConfig>, Bytes> {
+        let request: VoteRequest<TypeConfig> = read(payload)?;
+        if self.rejoin.may_vote_for(request.last_log_id) { Ok(request) } else { Err(refuse(&REJOINING)) }
     }
 
     /// Starts an election when the leader transfers its leadership. A server that was removed in the meantime does not
@@ -158,7 +172,8 @@ impl Inbound {
         let Some((_, target)) = receiving.take() else { return Ok(None) };
         let finished = blocking::run_blocking(move || {
             let data = target.finish()?;
-            let (meta, _) = data.open()?;
+            // A damaged snapshot would stop this server if it were installed.
+            let meta = data.verify()?;
             Ok::<_, std::io::Error>(Snapshot { meta, snapshot: data })
         });
         let snapshot = finished.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;

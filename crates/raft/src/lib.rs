@@ -9,6 +9,7 @@
 
 mod blocking;
 pub mod codec;
+mod elections;
 mod group_commit;
 mod health;
 pub mod inbound;
@@ -20,12 +21,14 @@ pub mod membership;
 pub mod metrics;
 pub mod network;
 pub mod node;
+mod private;
 pub mod recover;
 pub mod report;
 mod restore;
 pub mod settings;
 pub mod snapshot;
 pub mod state_machine;
+pub mod storage;
 #[cfg(test)]
 mod store_tests;
 pub mod types;

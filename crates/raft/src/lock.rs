@@ -18,7 +18,7 @@ impl DataDirLock {
         let path = data_dir.join("raft.lock");
         let naming = |error: std::io::Error| std::io::Error::new(error.kind(), format!("{}: {error}", path.display()));
         std::fs::create_dir_all(data_dir).map_err(naming)?;
-        let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(naming)?;
+        let file = crate::private::options().create(true).truncate(false).open(&path).map_err(naming)?;
         match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             Ok(lock) => Ok(Self(lock)),
             Err((_, nix::errno::Errno::EWOULDBLOCK)) => {

@@ -9,7 +9,6 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, ControlFlow, RangeBounds};
-use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
@@ -24,8 +23,9 @@ use super::metrics;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use super::wal::WalError;
 use super::wal::files::LogDir;
+use super::wal::receipt::Owner;
 use super::wal::record::LogMetadata;
-use super::wal::recovery::{Position, read_entry};
+use super::wal::recovery::{Position, VerifiedLog, read_entry};
 use super::wal::writer::Writer;
 
 /// Maximum size of the entries in memory, in bytes.
@@ -37,7 +37,7 @@ const READ_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum number of queued jobs for the writer thread. openraft waits while the queue is full.
 const QUEUE_JOBS: usize = 256;
 
-fn tail_bytes_max() -> usize {
+pub(crate) fn tail_bytes_max() -> usize {
     if fault_injection::is_simulated() { fault_injection::TAIL_BYTES } else { TAIL_BYTES_MAX }
 }
 
@@ -134,6 +134,7 @@ enum Job {
     Committed(Option<LogId>),
     Truncate(u64, oneshot::Sender<io::Result<()>>),
     Purge(LogId),
+    Owner(Owner),
     Close(oneshot::Sender<()>),
 }
 
@@ -166,13 +167,13 @@ impl LogStore {
         Self { memory: Arc::new(Mutex::new(memory)), disk: None }
     }
 
-    /// Opens and recovers the log in a folder, and starts the writer thread.
+    /// Continues a log and starts the writer thread.
     ///
     /// # Errors
-    /// Returns an error if the folder cannot be used or the log is damaged.
-    pub fn open(path: &Path) -> Result<Self, WalError> {
-        let dir = LogDir::open(path)?;
-        let (writer, found) = Writer::open(dir.clone(), tail_bytes_max())?;
+    /// Returns an error if its files cannot be written.
+    pub fn open(log: VerifiedLog) -> Result<Self, WalError> {
+        let dir = log.dir.clone();
+        let (writer, found) = Writer::open(log)?;
         let positions_first = found.marks.first();
         let tail_bytes = found.tail.iter().map(entry_size).sum();
         let memory = LogIndex {
@@ -204,6 +205,12 @@ impl LogStore {
             Some(disk) => disk.jobs.send(job).await.map_err(|_| stopped()),
             None => Ok(()),
         }
+    }
+
+    /// Records the server that the log belongs to.
+    pub(crate) async fn set_owner(&self, owner: Owner) {
+        // If the log has stopped, so does Raft.
+        let _ = self.send(Job::Owner(owner)).await;
     }
 
     /// Writes all pending data, including the committed position, and stops the writer thread.
@@ -503,7 +510,12 @@ fn write(
             writer.truncate(from)
         }
         Job::Purge(upto) => writer.purge(upto),
+        Job::Owner(owner) => {
+            writer.set_owner(owner);
+            writer.commit()
+        }
         Job::Close(sender) => {
+            writer.set_closed();
             *closing = Some(sender);
             Ok(())
         }

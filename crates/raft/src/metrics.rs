@@ -23,6 +23,9 @@ pub(super) static TAKEN: Timer = Timer::new("raft.snapshot.takeSnapshot");
 /// Written snapshots.
 pub(super) static PERSISTED: Timer = Timer::new("raft.snapshot.persist");
 
+/// Damage that was found in the Raft files.
+pub(super) static DAMAGED: Counter = Counter::new("raft.storage.damaged");
+
 static DISPATCHED: Timer = Timer::new("raft.leader.dispatchLog");
 static STORED: Timer = Timer::new("raft.rpc.appendEntries.storeLogs");
 
@@ -34,6 +37,19 @@ static LAST_DISPATCH: AtomicU64 = AtomicU64::new(0);
 /// Maximum number of applied entries remembered for traces.
 const APPLIED_MAX: usize = 4096;
 static APPLIED: Mutex<VecDeque<(u64, SystemTime, Duration)>> = Mutex::new(VecDeque::new());
+
+/// Time that is added to the election timeout, in milliseconds.
+static ELECTION_PATIENCE: AtomicU64 = AtomicU64::new(0);
+
+pub(super) fn set_election_patience(patience: Duration) {
+    ELECTION_PATIENCE.store(patience.as_millis() as u64, Ordering::Relaxed);
+}
+
+/// Returns the time that is added to the election timeout because of recent stalls, in milliseconds.
+#[must_use]
+pub fn election_patience_ms() -> u64 {
+    ELECTION_PATIENCE.load(Ordering::Relaxed)
+}
 
 /// Sets whether this server is the leader.
 pub fn lead(leads: bool) {

@@ -30,10 +30,14 @@ use super::log_store::LogStore;
 use super::metrics;
 use super::network::Network;
 use super::restore::Restoring;
-use super::settings::RaftSettings;
+use super::settings::{RaftSettings, Timeouts};
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
+use super::storage::rejoin::Rejoin;
+use super::storage::{RaftFiles, Storage, StorageError};
 use super::types::{Command, Peer, PeerId, TypeConfig};
+use super::wal::receipt::Owner;
+use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 
 /// Minimum interval of the checks whether a snapshot is due.
 const SNAPSHOT_INTERVAL_MIN: Duration = Duration::from_millis(5);
@@ -41,15 +45,22 @@ const SNAPSHOT_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// Timeout for membership changes.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Timeout for a requested leadership transfer, in multiples of the time for an election. It is below the time for
+/// which writes wait for a leader.
+const TRANSFER_ELECTIONS: u32 = 4;
+
+/// Interval at which the receipt is synced while the log grows.
+const RECEIPT_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Error while starting the node.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data directory cannot be used.
     #[error("{0}")]
     DataDir(std::io::Error),
-    /// The log cannot be opened.
+    /// The log or the snapshot cannot be opened.
     #[error(transparent)]
-    Log(#[from] super::wal::WalError),
+    Storage(#[from] StorageError),
     /// The recovery with `peers.json` failed.
     #[error(transparent)]
     Recover(#[from] super::recover::RecoverError),
@@ -100,6 +111,7 @@ pub struct RaftNode {
     leadership: Leadership,
     removals: Removals,
     lease: Arc<Lease>,
+    rejoin: Rejoin,
     pub(super) memory: HealthHistory,
     pub(super) restoring: Restoring,
     pub(super) restored: Arc<tokio::sync::Notify>,
@@ -119,19 +131,8 @@ impl RaftNode {
         pool: ConnectionPool,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
-            let dir = settings.data_dir.as_ref().map(|dir| dir.join("raft"));
             let lock = settings.data_dir.as_deref().map(DataDirLock::take).transpose().map_err(StartError::DataDir)?;
-            if let Some(data_dir) = &settings.data_dir {
-                super::recover::apply_peers_file(data_dir, settings.id).await?;
-                if let Some(recovery) = &settings.recovery {
-                    super::recover::apply_setting(data_dir, settings.id, recovery).await?;
-                }
-            }
-            let log = match &dir {
-                Some(dir) => LogStore::open(&dir.join("wal"))?,
-                None => LogStore::in_memory(),
-            };
-            let snapshots = SnapshotStore::open(dir.map(|dir| dir.join("snapshots"))).map_err(StartError::DataDir)?;
+            let (Storage { log, snapshots }, rejoin) = open_storage(&settings).await?;
             let config = settings.to_config().validate().map_err(|error| StartError::Raft(error.to_string()))?;
             let lease = Arc::new(Lease::new(Duration::from_millis(config.election_timeout_max)));
             let reader = store.reader();
@@ -142,7 +143,13 @@ impl RaftNode {
                 .await
                 .map_err(|error| StartError::Raft(error.to_string()))?;
             let last_contact = Arc::new(LastContact::default());
-            let inbound = Inbound::new(raft.clone(), snapshots, last_contact.clone());
+            let inbound = Inbound::new(raft.clone(), snapshots, last_contact.clone(), rejoin.clone());
+            let timeouts = Timeouts::new(settings.multiplier);
+            tokio::spawn(super::elections::run(raft.clone(), timeouts, last_contact.clone(), rejoin.clone()));
+            if let Some(dir) = &settings.data_dir {
+                tokio::spawn(record_owner(raft.clone(), log.clone()));
+                tokio::spawn(sync_receipt(raft.clone(), RaftFiles::new(dir)));
+            }
             let (sender, leadership) = Leadership::channel();
             let removals = Removals::default();
             tokio::spawn(follow_leadership(raft.clone(), directory.clone(), sender, removals.clone()));
@@ -158,6 +165,7 @@ impl RaftNode {
                 leadership,
                 removals,
                 lease,
+                rejoin,
                 memory: Arc::default(),
                 restoring: Arc::default(),
                 restored: Arc::default(),
@@ -206,6 +214,12 @@ impl RaftNode {
         self.raft.metrics().borrow_watched().running_state.is_ok()
     }
 
+    /// Returns whether this server has set damaged files aside and is still fetching the state from the leader.
+    #[must_use]
+    pub fn is_rejoining(&self) -> bool {
+        self.rejoin.is_active()
+    }
+
     /// Waits until Raft has stopped, and returns the reason.
     pub async fn stopped(&self) -> String {
         let mut metrics = self.raft.metrics();
@@ -225,7 +239,7 @@ impl RaftNode {
     /// # Errors
     /// Returns an error if Raft has stopped.
     pub async fn is_initialized(&self) -> Result<bool, RequestError> {
-        self.raft.is_initialized().await.map_err(|error| failed(&error))
+        Ok(self.raft.is_initialized().await.map_err(|error| failed(&error))? || self.is_rejoining())
     }
 
     /// Bootstraps a cluster with these servers. All of them may do this at the same time, provided they use the same
@@ -234,6 +248,9 @@ impl RaftNode {
     /// # Errors
     /// Returns an error if this server is not in the list or Raft has stopped.
     pub async fn bootstrap(&self, servers: &[NewServer]) -> Result<(), RequestError> {
+        if self.is_rejoining() {
+            return Ok(());
+        }
         let members: BTreeMap<PeerId, Peer> = servers.iter().map(NewServer::entry).collect();
         match self.raft.initialize(members).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
@@ -439,34 +456,39 @@ impl RaftNode {
     /// # Errors
     /// Returns [`ProposeError::NotLeader`], or an error if there is no other voter or if it did not take over in time.
     pub async fn transfer_leader(&self, to: Option<Uuid>) -> Result<(), ProposeError> {
+        self.transfer_within(to, self.settings.election_time() * TRANSFER_ELECTIONS).await
+    }
+
+    /// Repeats the request for a transfer until another server leads or the time is over. A stalled server can miss the
+    /// request, and one that lacks entries rejects it.
+    async fn transfer_within(&self, to: Option<Uuid>, limit: Duration) -> Result<(), ProposeError> {
         let metrics = self.metrics();
         if metrics.state != ServerState::Leader {
             return Err(ProposeError::NotLeader);
         }
-        let voters: BTreeSet<PeerId> = metrics.membership_config.voter_ids().collect();
         let replication = metrics.replication.unwrap_or_default();
-        let others = voters.iter().copied().filter(|id| id.0 != self.settings.id);
-        let target = match to {
-            Some(id) => others.into_iter().find(|other| other.0 == id),
-            None => others.max_by_key(|id| replication.get(id).copied().flatten()),
-        };
-        let Some(target) = target else {
-            return Err(ProposeError::Failed(RequestError::new(
-                ErrorKind::Failed,
-                "cannot find peer to transfer leadership to",
-            )));
-        };
+        let others = metrics.membership_config.voter_ids().filter(|id| id.0 != self.settings.id);
+        let mut targets: Vec<PeerId> = others.filter(|id| to.is_none_or(|to| to == id.0)).collect();
+        targets.sort_by_key(|id| replication.get(id).copied().flatten());
+        let give_up = Instant::now() + limit;
         let mut leadership = self.leadership();
-        self.lease.give_up(metrics.current_term);
-        self.raft.trigger().transfer_leader(target).await.map_err(|error| ProposeError::Failed(failed(&error)))?;
-        let taken = leadership.wait_for(|state| !state.is_local && state.leader.is_some());
-        match timeout(self.settings.election_time(), taken).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(ProposeError::Failed(RequestError::new(
-                ErrorKind::Failed,
-                format!("timed out waiting for server {target} to take over leadership"),
-            ))),
+        for target in targets.iter().rev().cycle() {
+            let metrics = self.metrics();
+            if metrics.state == ServerState::Leader {
+                self.lease.give_up(metrics.current_term);
+                self.raft.trigger().transfer_leader(*target).await.map_err(|it| ProposeError::Failed(failed(&it)))?;
+            }
+            let taken = leadership.wait_for(|state| !state.is_local && state.leader.is_some());
+            match timeout_at(give_up.min(Instant::now() + self.settings.election_time() / 2), taken).await {
+                Ok(Ok(())) => return Ok(()),
+                Err(_) if Instant::now() < give_up => {}
+                Ok(Err(_)) | Err(_) => {
+                    let text = format!("timed out waiting for server {target} to take over leadership");
+                    return Err(ProposeError::Failed(failed(&text)));
+                }
+            }
         }
+        Err(ProposeError::Failed(failed(&"cannot find peer to transfer leadership to")))
     }
 
     /// Transfers leadership before this server stops, if it is the leader and another voter is available.
@@ -474,7 +496,7 @@ impl RaftNode {
         if self.metrics().membership_config.voter_ids().count() < 2 {
             return;
         }
-        match self.transfer_leader(None).await {
+        match self.transfer_within(None, self.settings.election_time()).await {
             Ok(()) => tracing::info!("transferred leadership"),
             Err(ProposeError::NotLeader) => {}
             Err(ProposeError::Failed(error)) => tracing::warn!(%error, "failed to transfer leadership"),
@@ -488,6 +510,66 @@ impl RaftNode {
         }
         self.log.close().await;
         drop(self.lock.lock().unwrap_or_else(PoisonError::into_inner).take());
+    }
+}
+
+/// Opens the log and the snapshots, after a recovery if one is requested.
+async fn open_storage(settings: &RaftSettings) -> Result<(Storage, Rejoin), StartError> {
+    let Some(data_dir) = &settings.data_dir else {
+        let snapshots = SnapshotStore::open(None).map_err(StartError::DataDir)?;
+        return Ok((Storage { log: LogStore::in_memory(), snapshots }, Rejoin::default()));
+    };
+    super::recover::apply_peers_file(data_dir, settings.id).await?;
+    if let Some(recovery) = &settings.recovery {
+        super::recover::apply_setting(data_dir, settings.id, recovery).await?;
+    }
+    let files = RaftFiles::new(data_dir);
+    let (mut storage, forgotten) = files.open(settings.id)?;
+    if let Some(vote) = forgotten.as_ref().and_then(|forgotten| forgotten.vote_to_keep())
+        && storage.log.read_vote().await.map_err(StartError::DataDir)?.is_none()
+    {
+        storage.log.save_vote(&vote).await.map_err(StartError::DataDir)?;
+    }
+    Ok((storage, Rejoin::new(files, forgotten)))
+}
+
+/// Records in the receipt whether there are other voters, which a damaged log cannot tell. Runs until Raft stops.
+async fn record_owner(raft: Raft<TypeConfig, StateMachine>, log: LogStore) {
+    let mut metrics = raft.server_metrics();
+    let mut recorded = None;
+    loop {
+        let (id, members) = (*raft.node_id(), metrics.borrow_and_update().membership_config.clone());
+        let owner = Owner { id: id.0, has_peers: members.voter_ids().any(|voter| voter != id) };
+        if members.voter_ids().next().is_some() && recorded.replace(owner) != Some(owner) {
+            log.set_owner(owner).await;
+        }
+        if metrics.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Syncs the receipt beside the writer, so that writes do not wait for it. Runs until Raft stops.
+async fn sync_receipt(raft: Raft<TypeConfig, StateMachine>, files: RaftFiles) {
+    let mut synced = None;
+    loop {
+        sleep(RECEIPT_INTERVAL).await;
+        let (is_running, progress) = {
+            let metrics = raft.metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.running_state.is_ok(), (metrics.last_log_index, metrics.last_applied))
+        };
+        if !is_running {
+            return;
+        }
+        if synced.replace(progress) == Some(progress) {
+            continue;
+        }
+        let path = files.receipt();
+        let done = super::blocking::run_blocking(move || std::fs::File::open(path)?.sync_data()).await;
+        if let Err(error) = done.and_then(|done| done) {
+            tracing::warn!(target: "agent::server", %error, "failed to sync raft.receipt");
+        }
     }
 }
 

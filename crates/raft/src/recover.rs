@@ -19,6 +19,8 @@ use uuid::Uuid;
 use super::blocking;
 use super::log_store::LogStore;
 use super::snapshot::SnapshotStore;
+use super::storage::rejoin::Forgotten;
+use super::storage::{RaftFiles, Storage, StorageError};
 use super::types::{Command, Membership, Peer, PeerId, SnapshotMeta, StoredMembership};
 
 /// File in `raft/` that is applied once at startup and then deleted.
@@ -55,6 +57,9 @@ pub enum RecoverError {
     /// The log is damaged.
     #[error("cannot recover: {0}")]
     Log(#[from] super::wal::WalError),
+    /// The files cannot be used.
+    #[error("cannot recover: {0}")]
+    Storage(#[from] StorageError),
 }
 
 /// Summary of a recovery.
@@ -133,12 +138,19 @@ pub async fn recover(
 ) -> Result<Recovery, RecoverError> {
     let membership = membership(own, peers)?;
     let dir = data_dir.join("raft");
+    let files = RaftFiles::new(data_dir);
+    files.refuse_consul()?;
+    if Forgotten::read(&files)?.is_some() {
+        let text = "the Raft data of this server was damaged, and it has not fetched the state again: recover another \
+                    server, or run `consul operator raft repair` if none is intact";
+        return Err(RecoverError::Peers(text.to_owned()));
+    }
     if !dir.join("wal").is_dir() {
         let text = format!("there is no Raft log in {}: this server belongs to no cluster", dir.display());
         return Err(RecoverError::Peers(text));
     }
-    let mut log = LogStore::open(&dir.join("wal"))?;
-    let recovered = recover_log(&mut log, &dir, membership, is_dry).await;
+    let Storage { mut log, snapshots } = files.open_intact()?;
+    let recovered = recover_log(&mut log, snapshots, membership, is_dry).await;
     log.close().await;
     let Built { before, last, undecided, state_index } = recovered?;
     Ok(Recovery { before, after: peers.to_vec(), last, undecided, state_index })
@@ -153,11 +165,10 @@ struct Built {
 
 async fn recover_log(
     log: &mut LogStore,
-    dir: &Path,
+    snapshots: SnapshotStore,
     membership: Membership,
     is_dry: bool,
 ) -> Result<Built, RecoverError> {
-    let snapshots = SnapshotStore::open(Some(dir.join("snapshots")))?;
     let mut store = Store::new();
     let mut before = StoredMembership::default();
     let mut last = None;
@@ -239,7 +250,7 @@ pub async fn apply_setting(data_dir: &Path, own: Uuid, recovery: &RaftRecovery) 
     };
     let peers: Vec<RecoveryPeer> = recovery.peers.iter().map(peer).collect();
     let (term, index) = recover(data_dir, own, &peers, false).await?.last;
-    std::fs::write(&marker, &recovery.id)?;
+    super::private::replace(&marker, recovery.id.as_bytes())?;
     let name = &recovery.id;
     tracing::warn!(target: "agent::server", name, term, index, servers = peers.len(), "recovered the Raft configuration");
     Ok(())

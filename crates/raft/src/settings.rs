@@ -24,6 +24,23 @@ pub const MULTIPLIER_MAX: u32 = 10;
 /// Maximum number of entries in one append request. Its size in bytes is limited as well.
 const APPEND_ENTRIES_MAX: u64 = 1024;
 
+/// Timeouts of the election timer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timeouts {
+    pub heartbeat: Duration,
+    /// Time after a heartbeat in which a follower does not vote.
+    pub lease: Duration,
+    /// Minimum election timeout, and the maximum of the random time that is added to it.
+    pub election: Duration,
+}
+
+impl Timeouts {
+    pub fn new(multiplier: u32) -> Self {
+        let scaled = |milliseconds| Duration::from_millis(milliseconds) * multiplier.clamp(1, MULTIPLIER_MAX);
+        Self { heartbeat: scaled(HEARTBEAT_MS), lease: scaled(ELECTION_MS_MAX), election: scaled(ELECTION_MS_MIN) }
+    }
+}
+
 /// Settings of a Raft node.
 #[derive(Clone, Debug)]
 pub struct RaftSettings {
@@ -96,7 +113,10 @@ impl RaftSettings {
             // Followers must receive heartbeats more often than every 200 ms, because autopilot considers them
             // unhealthy otherwise.
             heartbeat_min_interval: Some(HEARTBEAT_MS * scale / 2),
-            election_timeout_min: ELECTION_MS_MIN * scale,
+            // `elections` starts the elections. For openraft, the minimum is then only the timeout of requests for
+            // votes and transfers, and the maximum is the lease.
+            enable_elect: false,
+            election_timeout_min: ELECTION_MS_MAX * scale - 1,
             election_timeout_max: ELECTION_MS_MAX * scale,
             max_payload_entries: APPEND_ENTRIES_MAX,
             enable_pre_vote: Some(true),

@@ -14,7 +14,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use rpc::message;
 
+use super::private;
 use super::types::SnapshotMeta;
+use super::wal::WalError;
+use super::wal::files::failed;
 
 const MAGIC: [u8; 8] = *b"CNRDSNP1";
 
@@ -86,6 +89,37 @@ impl SnapshotData {
         let meta = message::decode(&meta).map_err(|error| invalid(&error.to_string()))?;
         Ok((meta, reader))
     }
+
+    /// Verifies both checksums without decoding the state, and returns the metadata.
+    ///
+    /// # Errors
+    /// Returns an error if the data cannot be read or is damaged.
+    pub fn verify(&self) -> io::Result<SnapshotMeta> {
+        // The CRC-32 of any data that ends with its own CRC-32.
+        const RESIDUE: u32 = 0x2144_DF1C;
+        let (meta, mut state) = self.open()?;
+        let (mut hasher, mut buffer) = (crc32fast::Hasher::new(), vec![0; 256 * 1024]);
+        while let count @ 1.. = state.read(&mut buffer)? {
+            hasher.update(&buffer[..count]);
+        }
+        if hasher.finalize() == RESIDUE { Ok(meta) } else { Err(invalid("the checksum of its state does not match")) }
+    }
+}
+
+/// Opens and verifies a snapshot file. Returns `None` if it does not exist.
+pub(crate) fn verify_file(path: &Path) -> Result<Option<(SnapshotMeta, SnapshotData)>, WalError> {
+    let file = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file.map_err(failed("open", path))?,
+    };
+    let data = SnapshotData::File { file: Arc::new(file), temporary: None };
+    match data.verify() {
+        Ok(meta) => Ok(Some((meta, data))),
+        Err(error) if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) => {
+            Err(WalError::damaged(path, 0, error.to_string()))
+        }
+        Err(error) => Err(failed("read", path)(error)),
+    }
 }
 
 fn u32_at(bytes: &[u8; 16], at: usize) -> u32 {
@@ -125,8 +159,10 @@ impl SnapshotStore {
     pub fn open(dir: Option<PathBuf>) -> io::Result<Self> {
         let mut current = None;
         if let Some(dir) = &dir {
-            std::fs::create_dir_all(dir)?;
+            private::create_dir(dir)?;
             remove_leftovers(dir)?;
+            // An earlier process may have been killed between renaming the snapshot and syncing its name.
+            File::open(dir)?.sync_all()?;
             let path = dir.join(CURRENT);
             match File::open(&path) {
                 Ok(file) => {
@@ -165,7 +201,7 @@ impl SnapshotStore {
             }
             Some(dir) => {
                 let path = dir.join(format!("building-{:08x}.tmp", rand::random::<u32>()));
-                let file = File::options().read(true).write(true).create_new(true).open(&path)?;
+                let file = private::options().create_new(true).open(&path)?;
                 let mut writer = BufWriter::with_capacity(256 * 1024, &file);
                 write(&mut writer, meta, state)?;
                 writer.flush()?;
@@ -211,14 +247,15 @@ impl SnapshotStore {
             None => Target::Memory(Vec::new()),
             Some(dir) => {
                 let path = dir.join(format!("receiving-{:08x}.tmp", rand::random::<u32>()));
-                Target::File(File::options().read(true).write(true).create_new(true).open(&path)?, path)
+                Target::File(private::options().create_new(true).open(&path)?, path)
             }
         };
         Ok(IncomingSnapshot { target, length: 0 })
     }
 }
 
-const CURRENT: &str = "current.snap";
+/// File name of the current snapshot.
+pub(crate) const CURRENT: &str = "current.snap";
 
 enum Target {
     Memory(Vec<u8>),

@@ -7,6 +7,7 @@ use tempfile::TempDir;
 use super::log_store::LogStore;
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
+use super::storage::{RaftFiles, Storage};
 use super::types::TypeConfig;
 
 struct OnDisk;
@@ -16,8 +17,7 @@ struct InMemory;
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for OnDisk {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
-        let log = LogStore::open(&dir.path().join("wal")).unwrap();
-        let snapshots = SnapshotStore::open(Some(dir.path().join("snapshots"))).unwrap();
+        let Storage { log, snapshots } = RaftFiles::new(dir.path()).open_intact().unwrap();
         Ok((dir, log, StateMachine::new(state::Store::new(), snapshots)))
     }
 }

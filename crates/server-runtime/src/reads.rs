@@ -46,7 +46,7 @@ impl Server {
     /// Returns whether the last contact to the leader is too old for a stale read.
     pub(super) fn is_behind(&self, options: &ReadOptions) -> bool {
         let contact = self.raft.last_contact_ms().unwrap_or(u64::MAX);
-        options.max_stale_ms.is_some_and(|max| contact > max)
+        options.max_stale_ms.is_some_and(|max| contact > max) || self.raft.is_rejoining()
     }
 
     pub(super) async fn try_read(&self, token: &Token, options: &ReadOptions, query: Query) -> Attempt {

@@ -454,6 +454,7 @@ impl Server {
                     Some(checked.map(|()| Response::RaftConfiguration(self.raft.configuration())))
                 }
                 Cluster::Datacenters => Some(Ok(Response::Names(self.datacenters.names()))),
+                Cluster::SaveSnapshot { .. } if self.raft.is_rejoining() => None,
                 Cluster::SaveSnapshot { stale: true } => {
                     let checked = self.check_cluster(&request.token, cluster);
                     Some(checked.and_then(|()| self.begin_save(Consistency::Stale)))

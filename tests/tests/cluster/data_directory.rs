@@ -59,7 +59,7 @@ fn a_newer_layout_is_refused_with_what_to_do_and_left_alone() {
     assert_eq!(retained, "value");
 }
 
-fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("a folder");
     for entry in std::fs::read_dir(from).expect("a folder").flatten() {
         let (path, copied) = (entry.path(), to.join(entry.file_name()));
@@ -68,6 +68,20 @@ fn copy(from: &Path, to: &Path) {
         } else {
             std::fs::copy(path, copied).expect("copied");
         }
+    }
+}
+
+#[test]
+fn the_data_directory_of_a_consul_server_is_refused_and_left_alone() {
+    for log in ["raft/raft.db", "raft/wal/wal-meta.db"] {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dir.path().join(log).parent().unwrap()).unwrap();
+        std::fs::write(dir.path().join(log), "the state of Consul").unwrap();
+        let data_dir = format!("-data-dir={}", dir.path().display());
+        let ended = Agent::start(&Program::ours(), &["-server", "-bootstrap-expect=1", &data_dir]).wait_until_ended();
+        assert!(!ended.status.success());
+        assert!(ended.log.contains(log) && ended.log.contains("docs/migrating.md"), "{}", ended.log);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "nothing was added");
     }
 }
 

@@ -3,6 +3,7 @@
 pub mod autopilot;
 pub mod raft;
 pub mod recover;
+pub mod repair;
 pub mod replication;
 pub mod usage;
 

@@ -46,13 +46,18 @@ fn run(parsed: &Parsed) -> Outcome {
             "Error recovering: name each server of the new configuration with -peer=id@ip:port",
         ));
     }
-    let id_file = data_dir.join("node-id");
-    let own = std::fs::read_to_string(&id_file).map_err(|error| failed(&format!("{}: {error}", id_file.display())))?;
-    let own = Uuid::parse_str(own.trim()).map_err(|error| failed(&format!("{}: {error}", id_file.display())))?;
+    let own = node_id(data_dir).map_err(|error| failed(&error))?;
     let _lock = DataDirLock::take(data_dir).map_err(|error| failed(&error))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| failed(&error))?;
     let recovery = runtime.block_on(recover(data_dir, own, &peers, is_dry)).map_err(|error| failed(&error))?;
     Ok(Report::lines(lines(own, &recovery, is_dry)))
+}
+
+/// Returns the node ID in a data directory.
+pub(super) fn node_id(data_dir: &Path) -> Result<Uuid, String> {
+    let file = data_dir.join("node-id");
+    let text = std::fs::read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+    Uuid::parse_str(text.trim()).map_err(|error| format!("{}: {error}", file.display()))
 }
 
 fn peer(text: &str) -> Result<RecoveryPeer, String> {

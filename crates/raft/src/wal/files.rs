@@ -1,10 +1,11 @@
 //! Segment files in the log folder: naming, creation, reuse, and reads and writes by position.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::WalError;
+use crate::private;
 
 const SUFFIX: &str = "wal";
 const SPARE: &str = "spare";
@@ -26,8 +27,14 @@ impl LogDir {
     /// # Errors
     /// Returns an error if it cannot be created.
     pub fn open(path: &Path) -> Result<Self, WalError> {
-        std::fs::create_dir_all(path).map_err(failed("create the folder", path))?;
-        Ok(Self { path: path.to_owned() })
+        private::create_dir(path).map_err(failed("create the folder", path))?;
+        Ok(Self::at(path))
+    }
+
+    /// Returns the folder without creating it.
+    #[must_use]
+    pub fn at(path: &Path) -> Self {
+        Self { path: path.to_owned() }
     }
 
     /// Returns the path.
@@ -47,7 +54,10 @@ impl LogDir {
     }
 
     fn list(&self, suffix: &str) -> Result<Vec<u64>, WalError> {
-        let entries = std::fs::read_dir(&self.path).map_err(failed("list", &self.path))?;
+        let entries = match std::fs::read_dir(&self.path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries.map_err(failed("list", &self.path))?,
+        };
         let mut found = Vec::new();
         for entry in entries {
             let name = entry.map_err(failed("list", &self.path))?.file_name();
@@ -73,13 +83,7 @@ impl LogDir {
         if let Some(spare) = self.list(SPARE)?.first() {
             std::fs::rename(self.spare(*spare), &path).map_err(failed("rename", &path))?;
         }
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(&path)
-            .map_err(failed("create", &path))?;
+        let file = private::options().create(true).truncate(false).open(&path).map_err(failed("create", &path))?;
         self.sync()?;
         Ok(file)
     }

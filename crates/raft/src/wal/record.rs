@@ -1,6 +1,6 @@
 //! Encoding of records and segment headers.
 //!
-//! A header has 32 bytes: a magic number (8 bytes), the sequence number (u64), the nonce (u64), four zero bytes, and a
+//! A header has 32 bytes: a magic number (8 bytes), the sequence number (u64), the nonce (u64), flags (u32), and a
 //! checksum of the preceding bytes (u32). A record consists of the length of its kind and body (u32), a checksum of the
 //! nonce, length, kind and body (u32), the kind (u8) and the body. All numbers are little-endian.
 
@@ -27,6 +27,8 @@ pub struct Header {
     pub sequence: u64,
     /// Random number that is generated each time the file is used for a segment.
     pub nonce: u64,
+    /// True if the writer kept a receipt, which early versions did not.
+    pub has_receipt: bool,
 }
 
 impl Header {
@@ -37,6 +39,7 @@ impl Header {
         bytes[..8].copy_from_slice(&MAGIC);
         bytes[8..16].copy_from_slice(&self.sequence.to_le_bytes());
         bytes[16..24].copy_from_slice(&self.nonce.to_le_bytes());
+        bytes[24] = u8::from(self.has_receipt);
         let checksum = crc32fast::hash(&bytes[..28]);
         bytes[28..].copy_from_slice(&checksum.to_le_bytes());
         bytes
@@ -51,7 +54,7 @@ impl Header {
             return None;
         }
         bytes.advance(8);
-        Some(Self { sequence: bytes.get_u64_le(), nonce: bytes.get_u64_le() })
+        Some(Self { sequence: bytes.get_u64_le(), nonce: bytes.get_u64_le(), has_receipt: bytes.get_u8() & 1 != 0 })
     }
 }
 
@@ -183,4 +186,25 @@ pub fn get(bytes: &Bytes, nonce: u64) -> Result<(Record, usize), BadRecord> {
         kind => return Err(unreadable(format!("unknown kind of record {kind}; it was written by a newer version"))),
     };
     Ok((record, end))
+}
+
+/// Returns the offset of the first valid record at or after `from`.
+#[must_use]
+pub fn find_next(bytes: &Bytes, from: usize, nonce: u64) -> Option<usize> {
+    // Computing a checksum at each offset would take quadratic time. Terms and indexes are far below 2^48, and other
+    // records are short.
+    let is_plausible = |rest: &[u8]| match rest.get(8) {
+        Some(&ENTRY) => [15..17, 23..25].into_iter().all(|high| rest.get(high) == Some(&[0, 0])),
+        Some(&(MARKS | TRUNCATE | SEAL | COMMITTED)) => rest[2..4] == [0, 0],
+        _ => false,
+    };
+    (from..bytes.len()).find(|at| is_plausible(&bytes[*at..]) && get(&bytes.slice(at..), nonce).is_ok())
+}
+
+/// Returns the nonce of a segment with a damaged header, if at most one of its bits has changed.
+#[must_use]
+pub fn guess_nonce(bytes: &Bytes) -> Option<u64> {
+    let stored = bytes.get(..HEADER_BYTES)?.split_at(16).1.get_u64_le();
+    let mut nonces = std::iter::once(stored).chain((0..u64::BITS).map(|bit| stored ^ (1 << bit)));
+    nonces.find(|nonce| get(&bytes.slice(HEADER_BYTES..), *nonce).is_ok())
 }

@@ -2,13 +2,15 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use openraft::LogIdOptionExt;
 
-use super::WalError;
 use super::files::{LogDir, failed, read_at};
+use super::receipt::Receipt;
 use super::record::{BadRecord, HEADER_BYTES, Header, LogMetadata, Record, get};
+use super::{Damage, WalError};
 use crate::types::{Entry, LogId};
 
 /// Position of an entry's record. It includes the nonce of the segment, so the record can be read without other data.
@@ -33,6 +35,10 @@ pub struct Segment {
     pub nonce: u64,
     /// Highest index that was ever written to the segment. It determines when the segment can be purged.
     pub last_index: Option<u64>,
+    /// End of its valid records.
+    pub end: u64,
+    /// True if its writer kept a receipt.
+    pub has_receipt: bool,
 }
 
 /// Content of the log after a restart.
@@ -50,27 +56,77 @@ pub struct Recovered {
     pub segments: Vec<Segment>,
     /// End of the valid records in the last segment, if the segment has no seal.
     pub open_end: Option<u64>,
+    /// Last file, if it has no valid header. This is harmless if it was being created during a crash.
+    pub headless: Option<u64>,
+}
+
+/// Log that contains everything that its receipt covers.
+#[derive(Debug)]
+pub struct VerifiedLog {
+    pub(crate) dir: LogDir,
+    pub(crate) receipt_path: PathBuf,
+    pub(crate) receipt: Option<Receipt>,
+    pub(crate) found: Recovered,
+}
+
+/// Reads a log and compares it with its receipt. Changes nothing.
+///
+/// # Errors
+/// Returns an error if a file cannot be read, or if durable data is damaged or missing.
+pub fn verify(dir: LogDir, receipt_path: &Path, tail_bytes_max: usize) -> Result<VerifiedLog, WalError> {
+    let receipt = Receipt::read(receipt_path)?;
+    let found = recover(&dir, tail_bytes_max)?;
+    match &receipt {
+        Some(_) if fault_injection::has(fault_injection::InjectedBug::NoReceipt) => {}
+        Some(receipt) => compare(&dir, &found, receipt)?,
+        None if found.segments.iter().any(|segment| segment.has_receipt) => {
+            return Err(WalError::damaged(receipt_path, 0, "the file is missing"));
+        }
+        None => {}
+    }
+    Ok(VerifiedLog { dir, receipt_path: receipt_path.to_owned(), receipt, found })
+}
+
+fn compare(dir: &LogDir, found: &Recovered, receipt: &Receipt) -> Result<(), WalError> {
+    let path = dir.segment(receipt.sequence);
+    let last = found.segments.last().map_or(0, |segment| segment.sequence);
+    match found.segments.iter().find(|segment| segment.sequence == receipt.sequence) {
+        Some(segment) if segment.nonce != receipt.nonce => {
+            Err(WalError::damaged(&path, 0, "the file was replaced with one of another log"))
+        }
+        Some(segment) if segment.end < receipt.offset => {
+            let cause = format!("a record is damaged or missing; the file was synced up to byte {}", receipt.offset);
+            Err(WalError::damaged(&path, segment.end, cause))
+        }
+        None if found.headless == Some(receipt.sequence) => Err(WalError::damaged(&path, 0, "it has no valid header")),
+        None if last < receipt.sequence => Err(WalError::damaged(&path, 0, "the file is missing")),
+        // An outdated receipt can name a segment that was purged since.
+        Some(_) | None => Ok(()),
+    }
 }
 
 struct Scan<'a> {
     dir: &'a LogDir,
     found: Recovered,
     first: u64,
+    /// Last segment that is missing before an existing one.
+    missing: u64,
     tail_bytes: usize,
     tail_bytes_max: usize,
 }
 
-/// Recovers the log from all segments in a folder.
+/// Reads all segments in a folder. Changes nothing.
 ///
 /// # Errors
-/// Returns an error if a file cannot be read, or if the log is damaged other than by an interrupted write at its end.
+/// Returns an error if a file cannot be read, or if the log is damaged before the end of its last segment.
 pub fn recover(dir: &LogDir, tail_bytes_max: usize) -> Result<Recovered, WalError> {
-    let mut scan = Scan { dir, found: Recovered::default(), first: 0, tail_bytes: 0, tail_bytes_max };
+    let mut scan = Scan { dir, found: Recovered::default(), first: 0, missing: 0, tail_bytes: 0, tail_bytes_max };
     let sequences = dir.segments()?;
     let mut previous: Option<u64> = None;
     for (at, sequence) in sequences.iter().copied().enumerate() {
         let is_last = at + 1 == sequences.len();
-        if previous.is_some_and(|previous| previous + 1 != sequence) {
+        if previous.is_none_or(|previous| previous + 1 != sequence) {
+            scan.missing = sequence.saturating_sub(1);
             scan.forget_entries();
         }
         previous = Some(sequence);
@@ -90,18 +146,18 @@ impl Scan<'_> {
 
     fn segment(&mut self, sequence: u64, is_last: bool) -> Result<(), WalError> {
         let path = self.dir.segment(sequence);
-        let damaged = |offset: u64, cause: String| WalError::Damaged { path: path.clone(), offset, cause };
+        let damaged = |offset: u64, cause: String| WalError::damaged(&path, offset, cause);
         let bytes = Bytes::from(std::fs::read(&path).map_err(failed("read", &path))?);
         let header = Header::decode(&bytes).filter(|header| header.sequence == sequence);
         let Some(header) = header else {
             if is_last {
-                // The segment was being created during a power failure. Nothing in it was acknowledged.
-                std::fs::remove_file(&path).map_err(failed("remove", &path))?;
+                self.found.headless = Some(sequence);
                 return Ok(());
             }
             return Err(damaged(0, "it has no valid header".to_owned()));
         };
-        let mut segment = Segment { sequence, nonce: header.nonce, last_index: None };
+        let mut segment =
+            Segment { sequence, nonce: header.nonce, last_index: None, end: 0, has_receipt: header.has_receipt };
         let mut offset = HEADER_BYTES;
         let mut sealed = false;
         while !sealed {
@@ -114,10 +170,15 @@ impl Scan<'_> {
                     offset += length;
                 }
                 Err(BadRecord::Torn) if is_last => break,
-                Err(BadRecord::Torn) => return Err(damaged(offset as u64, "a record is incomplete".to_owned())),
-                Err(BadRecord::Unreadable(cause)) => return Err(damaged(offset as u64, cause)),
+                Err(BadRecord::Torn) => {
+                    return Err(damaged(offset as u64, "a record is damaged or missing".to_owned()));
+                }
+                Err(BadRecord::Unreadable(cause)) => {
+                    return Err(WalError::Unreadable(Damage { path, offset: offset as u64, cause }));
+                }
             }
         }
+        segment.end = offset as u64;
         self.found.segments.push(segment);
         self.found.open_end = (!sealed).then_some(offset as u64);
         Ok(())
@@ -188,8 +249,9 @@ impl Scan<'_> {
         let mut found = self.found;
         let wanted = found.marks.first();
         if self.first > wanted {
-            let dir = self.dir.path().to_owned();
-            return Err(WalError::Gap { dir, from: wanted, to: self.first - 1 });
+            let cause =
+                format!("the file is missing, and the log lacks the entries from {wanted} to {}", self.first - 1);
+            return Err(WalError::damaged(&self.dir.segment(self.missing), 0, cause));
         }
         if found.tail.is_empty()
             && let Some(position) = found.positions.back()
@@ -213,6 +275,6 @@ pub fn read_entry(dir: &LogDir, position: Position) -> Result<Entry, WalError> {
     let bytes = Bytes::from(read_at(&file, &path, position.offset, position.length as usize)?);
     match get(&bytes, position.nonce) {
         Ok((Record::Entry(entry), _)) => Ok(entry),
-        _ => Err(WalError::Damaged { path, offset: position.offset, cause: "the entry is damaged".to_owned() }),
+        _ => Err(WalError::damaged(&path, position.offset, "the entry is damaged")),
     }
 }

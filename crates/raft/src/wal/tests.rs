@@ -10,6 +10,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
 use super::files::LogDir;
+use super::record::{HEADER_BYTES, Header};
 use super::writer::Writer;
 use super::{WalError, recovery};
 use crate::types::{Command, Entry, LogId, PeerId, Vote, log_id};
@@ -45,7 +46,7 @@ fn entry(random: &mut StdRng, term: u64, index: u64) -> Entry {
 }
 
 fn open(path: &Path) -> Result<(Writer, recovery::Recovered), WalError> {
-    Writer::open_sized(LogDir::open(path)?, TAIL_BYTES_MAX, 2000)
+    Writer::open_sized(recovery::verify(LogDir::at(path), &path.join("receipt"), TAIL_BYTES_MAX)?, 2000)
 }
 
 fn read_all(path: &Path, found: &recovery::Recovered) -> Vec<Entry> {
@@ -214,7 +215,7 @@ fn a_missing_segment_is_refused() {
     filled(dir.path());
     std::fs::remove_file(LogDir::open(dir.path()).unwrap().segment(3)).unwrap();
     let error = open(dir.path()).err().unwrap();
-    assert!(matches!(error, WalError::Gap { from: 0, .. }), "{error}");
+    assert!(error.to_string().contains("00003.wal at byte 0: the file is missing"), "{error}");
 }
 
 #[test]
@@ -236,4 +237,49 @@ fn purging_deletes_files_and_idle_restarts_do_not_accumulate_them() {
     assert_eq!(read_all(dir.path(), &found), model.entries[99..]);
     writer.purge(model.entries[99].log_id).unwrap();
     assert_eq!(list(), 1);
+}
+
+#[test]
+fn every_changed_byte_and_every_truncation_of_the_last_segment_is_detected() {
+    let dir = tempfile::tempdir().unwrap();
+    filled(dir.path());
+    let log = LogDir::at(dir.path());
+    let path = log.segment(*log.segments().unwrap().last().unwrap());
+    let intact = std::fs::read(&path).unwrap();
+    for at in 0..intact.len() {
+        let mut flipped = intact.clone();
+        flipped[at] ^= 1 << (at % 8);
+        for bytes in [&flipped[..], &intact[..at]] {
+            std::fs::write(&path, bytes).unwrap();
+            let Err(WalError::Damaged(damage)) = open(dir.path()) else { panic!("byte {at} is not detected") };
+            assert!(damage.path == path && damage.offset <= at as u64, "byte {at}: {damage}");
+            assert_eq!(std::fs::read(&path).unwrap(), bytes, "nothing is changed");
+        }
+    }
+}
+
+#[test]
+fn an_outdated_receipt_loses_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(open(dir.path()).unwrap());
+    let outdated = std::fs::read(dir.path().join("receipt")).unwrap();
+    let model = filled(dir.path());
+    std::fs::write(dir.path().join("receipt"), outdated).unwrap();
+    assert_eq!(read_all(dir.path(), &open(dir.path()).unwrap().1), model.entries);
+}
+
+#[test]
+fn a_log_from_before_receipts_is_readable_and_gets_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let (model, log) = (filled(dir.path()), LogDir::at(dir.path()));
+    std::fs::remove_file(dir.path().join("receipt")).unwrap();
+    assert!(matches!(open(dir.path()), Err(WalError::Damaged(_))), "these segments require a receipt");
+    for path in log.segments().unwrap().into_iter().map(|sequence| log.segment(sequence)) {
+        let mut bytes = std::fs::read(&path).unwrap();
+        let header = Header { has_receipt: false, ..Header::decode(&bytes).unwrap() };
+        bytes[..HEADER_BYTES].copy_from_slice(&header.encode());
+        std::fs::write(&path, bytes).unwrap();
+    }
+    assert_eq!(read_all(dir.path(), &open(dir.path()).unwrap().1), model.entries);
+    assert!(dir.path().join("receipt").exists());
 }

@@ -5,9 +5,11 @@ use std::fs::File;
 use std::path::PathBuf;
 
 use super::files::{LogDir, failed, write_at};
+use super::receipt::{Owner, Receipt, boot_id};
 use super::record::{self, HEADER_BYTES, Header, LogMetadata, Record};
-use super::recovery::{Position, Recovered, recover};
+use super::recovery::{Position, Recovered, VerifiedLog};
 use super::{SEGMENT_BYTES, WalError};
+use crate::private;
 use crate::types::{Entry, LogId, Vote};
 
 /// Size after which the buffer is written (but not synced) within a batch, in bytes.
@@ -29,30 +31,63 @@ pub struct Writer {
     closed: VecDeque<(u64, Option<u64>)>,
     last_index: Option<u64>,
     segment_bytes: u64,
+    receipt: ReceiptFile,
     #[cfg(test)]
     pub(super) synced: u64,
 }
 
+/// Open receipt.
+struct ReceiptFile {
+    file: File,
+    path: PathBuf,
+    /// Content after the next commit.
+    content: Receipt,
+    /// True if the next update must be synced.
+    needs_sync: bool,
+}
+
+impl ReceiptFile {
+    fn open(path: PathBuf, stored: Option<Receipt>) -> Result<Self, WalError> {
+        if stored.is_none() {
+            private::replace(&path, &Receipt::default().encode()).map_err(failed("create", &path))?;
+        }
+        // The process that created the file may have been killed before it synced the name.
+        private::sync_parent(&path).map_err(failed("sync the folder of", &path))?;
+        let file = private::options().open(&path).map_err(failed("open", &path))?;
+        let content = Receipt { boot: boot_id(), is_closed: false, ..stored.unwrap_or_default() };
+        Ok(Self { file, path, content, needs_sync: true })
+    }
+
+    fn write(&mut self) -> Result<(), WalError> {
+        write_at(&self.file, &self.path, 0, &self.content.encode())?;
+        if std::mem::take(&mut self.needs_sync) {
+            self.file.sync_data().map_err(failed("sync", &self.path))?;
+        }
+        Ok(())
+    }
+}
+
 impl Writer {
-    /// Opens the log in a folder and returns its content, including up to `tail_bytes_max` bytes of the most recent
-    /// entries.
+    /// Continues a log and returns its content.
     ///
     /// # Errors
     /// See [`WalError`].
-    pub fn open(dir: LogDir, tail_bytes_max: usize) -> Result<(Self, Recovered), WalError> {
+    pub fn open(log: VerifiedLog) -> Result<(Self, Recovered), WalError> {
         let segment_bytes =
             if fault_injection::is_simulated() { fault_injection::SEGMENT_BYTES } else { SEGMENT_BYTES };
-        Self::open_sized(dir, tail_bytes_max, segment_bytes)
+        Self::open_sized(log, segment_bytes)
     }
 
-    pub(super) fn open_sized(
-        dir: LogDir,
-        tail_bytes_max: usize,
-        segment_bytes: u64,
-    ) -> Result<(Self, Recovered), WalError> {
-        let found = recover(&dir, tail_bytes_max)?;
-        if let (Some(end), Some(last)) = (found.open_end, found.segments.last()) {
-            seal_torn(&dir, last.sequence, last.nonce, end)?;
+    pub(super) fn open_sized(log: VerifiedLog, segment_bytes: u64) -> Result<(Self, Recovered), WalError> {
+        let VerifiedLog { dir, receipt_path, receipt, found } = log;
+        let dir = LogDir::open(dir.path())?;
+        let mut receipt = ReceiptFile::open(receipt_path, receipt)?;
+        receipt.content.last = receipt.content.last.max(found.last);
+        if let Some(path) = found.headless.map(|sequence| dir.segment(sequence)) {
+            std::fs::remove_file(&path).map_err(failed("remove", &path))?;
+        }
+        if let Some(last) = found.segments.last() {
+            complete(&dir, last.sequence, last.nonce, found.open_end)?;
         }
         let sequence = found.segments.last().map_or(1, |last| last.sequence + 1);
         let (file, path, header) = begin(&dir, sequence)?;
@@ -68,6 +103,7 @@ impl Writer {
             closed: found.segments.iter().map(|segment| (segment.sequence, segment.last_index)).collect(),
             last_index: None,
             segment_bytes,
+            receipt,
             #[cfg(test)]
             synced: 0,
         };
@@ -85,6 +121,7 @@ impl Writer {
         self.reserve()?;
         let offset = self.offset + self.buffer.len() as u64;
         let index = entry.log_id.index;
+        self.receipt.content.last = self.receipt.content.last.max(Some(entry.log_id));
         let before = self.buffer.len();
         self.put(&Record::Entry(entry));
         let length = (self.buffer.len() - before) as u32;
@@ -111,6 +148,7 @@ impl Writer {
     pub fn set_vote(&mut self, vote: Vote) -> Result<(), WalError> {
         self.reserve()?;
         self.marks.vote = Some(vote);
+        self.receipt.needs_sync = true;
         self.put(&Record::LogMetadata(self.marks.clone()));
         Ok(())
     }
@@ -118,6 +156,16 @@ impl Writer {
     /// Sets the committed position, which is written together with the next record.
     pub fn set_committed(&mut self, committed: Option<LogId>) {
         self.marks.committed = committed;
+    }
+
+    /// Sets the server that the log belongs to. The next commit writes it.
+    pub fn set_owner(&mut self, owner: Owner) {
+        self.receipt.needs_sync |= self.receipt.content.owner.replace(owner) != Some(owner);
+    }
+
+    /// Marks the log as closed with the next commit, after which nothing may be added.
+    pub fn set_closed(&mut self) {
+        (self.receipt.content.is_closed, self.receipt.needs_sync) = (true, true);
     }
 
     /// Removes the entries up to and including `upto`, deletes the segments that contain no other entries, and commits.
@@ -129,6 +177,8 @@ impl Writer {
         self.marks.purged = self.marks.purged.max(Some(upto));
         self.marks.next = self.marks.next.max(upto.index + 1);
         self.put(&Record::LogMetadata(self.marks.clone()));
+        self.receipt.content.last = self.receipt.content.last.max(Some(upto));
+        self.receipt.needs_sync = true;
         // A segment may only be deleted once the log durably states that its entries are purged.
         self.commit()?;
         self.discard_purged()
@@ -149,16 +199,19 @@ impl Writer {
         if let Some(committed) = self.marks.committed.filter(|_| self.has_unwritten_committed()) {
             self.put(&Record::Committed(committed));
         }
-        if self.buffer.is_empty() {
+        if !self.buffer.is_empty() {
+            self.write_and_sync()?;
+        } else if !self.receipt.needs_sync {
             return Ok(());
         }
-        self.write()?;
-        self.file.sync_data().map_err(failed("sync", &self.path))?;
         #[cfg(test)]
         {
             self.synced = self.offset;
         }
-        Ok(())
+        let receipt = &mut self.receipt.content;
+        (receipt.sequence, receipt.nonce, receipt.offset) = (self.header.sequence, self.header.nonce, self.offset);
+        receipt.vote = self.marks.vote;
+        self.receipt.write()
     }
 
     pub(super) fn write(&mut self) -> Result<(), WalError> {
@@ -191,15 +244,16 @@ impl Writer {
         // The seal must be durable before the next segment exists, because a later segment implies that this one is
         // complete.
         self.put(&Record::Seal);
-        self.commit_sealed()?;
+        self.write_and_sync()?;
         self.closed.push_back((self.header.sequence, self.last_index.take()));
         (self.file, self.path, self.header) = begin(&self.dir, self.header.sequence + 1)?;
         self.offset = HEADER_BYTES as u64;
+        self.receipt.needs_sync = true;
         self.put(&Record::LogMetadata(self.marks.clone()));
         Ok(())
     }
 
-    fn commit_sealed(&mut self) -> Result<(), WalError> {
+    fn write_and_sync(&mut self) -> Result<(), WalError> {
         self.write()?;
         self.file.sync_data().map_err(failed("sync", &self.path))
     }
@@ -224,19 +278,22 @@ impl Writer {
 fn begin(dir: &LogDir, sequence: u64) -> Result<(File, PathBuf, Header), WalError> {
     let path = dir.segment(sequence);
     let file = dir.create(sequence)?;
-    let header = Header { sequence, nonce: rand::random() };
+    let header = Header { sequence, nonce: rand::random(), has_receipt: true };
     write_at(&file, &path, 0, &header.encode())?;
     file.sync_data().map_err(failed("sync", &path))?;
     Ok((file, path, header))
 }
 
-/// Seals a segment that ends with an interrupted write. Data after the last valid record is discarded.
-fn seal_torn(dir: &LogDir, sequence: u64, nonce: u64, end: u64) -> Result<(), WalError> {
+/// Makes the last segment of an earlier process complete and durable. If it has no seal, data after `open_end` is
+/// discarded.
+fn complete(dir: &LogDir, sequence: u64, nonce: u64, open_end: Option<u64>) -> Result<(), WalError> {
     let path = dir.segment(sequence);
     let file = File::options().write(true).open(&path).map_err(failed("open", &path))?;
-    file.set_len(end).map_err(failed("cut", &path))?;
-    let mut seal = Vec::new();
-    record::put(&mut seal, nonce, &Record::Seal);
-    write_at(&file, &path, end, &seal)?;
+    if let Some(end) = open_end {
+        file.set_len(end).map_err(failed("cut", &path))?;
+        let mut seal = Vec::new();
+        record::put(&mut seal, nonce, &Record::Seal);
+        write_at(&file, &path, end, &seal)?;
+    }
     file.sync_all().map_err(failed("sync", &path))
 }

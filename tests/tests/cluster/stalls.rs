@@ -1,0 +1,69 @@
+//! Test of servers that are paused again and again, as by a CPU limit or on a busy virtual machine.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use tests::{Agent, Cluster, Program};
+
+fn term(server: &Agent) -> u64 {
+    server.get_json("/v1/agent/self")["Stats"]["raft"]["term"]
+        .as_str()
+        .and_then(|term| term.parse().ok())
+        .expect("a term")
+}
+
+/// Pauses a server for 0.2 to 1.5 s at a time, and lets it run for 0.2 to 1 s in between.
+fn stall(server: &Agent, seed: u64, stop: &AtomicBool) {
+    let mut random = StdRng::seed_from_u64(seed);
+    while !stop.load(Ordering::Relaxed) {
+        server.signal(Signal::SIGSTOP);
+        sleep(Duration::from_millis(random.random_range(200..1500)));
+        server.signal(Signal::SIGCONT);
+        sleep(Duration::from_millis(random.random_range(200..1000)));
+    }
+}
+
+/// Returns the numbers of successful and failed writes.
+fn write(server: &Agent, stop: &AtomicBool) -> (u64, u64) {
+    let (mut done, mut failed) = (0, 0);
+    while !stop.load(Ordering::Relaxed) {
+        match server.request("PUT", "/v1/kv/load", b"x") {
+            Ok(response) if response.status == 200 => done += 1,
+            _ => failed += 1,
+        }
+        sleep(Duration::from_millis(20));
+    }
+    (done, failed)
+}
+
+#[test]
+#[ignore = "a measurement that takes a minute; `STALL_SECONDS` changes its duration"]
+fn elections_and_failed_writes_of_stalling_servers() {
+    let seconds = std::env::var("STALL_SECONDS").map_or(50, |text| text.parse().expect("a number"));
+    let mut cluster = Cluster::start(&Program::ours(), 3, &[]);
+    let (before, stop) = (term(&cluster.servers[cluster.leader()]), &AtomicBool::new(false));
+    let (done, failed) = std::thread::scope(|scope| {
+        let start = |(server, seed)| {
+            scope.spawn(move || stall(server, seed, stop));
+            scope.spawn(move || write(server, stop))
+        };
+        let writers: Vec<_> = cluster.servers.iter().zip(1..).map(start).collect();
+        sleep(Duration::from_secs(seconds));
+        stop.store(true, Ordering::Relaxed);
+        let counts = writers.into_iter().map(|writer| writer.join().expect("a writer does not panic"));
+        counts.fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1))
+    });
+    let terms = term(&cluster.servers[cluster.leader()]) - before;
+    println!("measured: {seconds} s of stalls: {terms} new terms, {done} writes, {failed} failed");
+
+    cluster = Cluster::start(&Program::ours(), 3, &[]);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    cluster.servers[leader].kill();
+    let killed = Instant::now();
+    cluster.servers[follower].put_with_retry("/v1/kv/load", "x");
+    println!("measured: failover without stalls: {} ms", killed.elapsed().as_millis());
+}
