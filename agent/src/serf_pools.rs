@@ -22,6 +22,12 @@ const FLOOD_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) async fn start_lan(config: &Config, id: &NodeId) -> Result<Pool> {
     let port = config.ports.serf_lan;
     let base = Timing { reconnect_timeout: config.reconnect_timeout, ..Timing::lan() };
+    let snapshot = serf_file(config, "local.snapshot")?;
+    let admission = match (config.server, snapshot.as_deref().is_some_and(Path::exists)) {
+        (true, _) => Admission::Server,
+        (false, true) => Admission::ReturningClient,
+        (false, false) => Admission::Datacenter,
+    };
     let settings = PoolConfig {
         name: config.node_name.clone(),
         bind: SocketAddr::new(config.serf_lan_bind, port),
@@ -29,9 +35,9 @@ pub(crate) async fn start_lan(config: &Config, id: &NodeId) -> Result<Pool> {
         tags: member_tags::tags(config, id),
         timing: timing(&base, &config.gossip_lan),
         seed: rand::rng().random(),
-        snapshot: serf_file(config, "local.snapshot")?,
+        snapshot,
         rejoins_after_leave: config.rejoin_after_leave,
-        admission: Admission::Datacenter(config.datacenter.clone()),
+        admission: admission(config.datacenter.clone()),
         networks: config.serf_lan_networks.iter().map(|network| network.range()).collect(),
         encryption: encryption(config, "local.keyring", "LAN")?,
     };

@@ -143,12 +143,12 @@ pub(crate) async fn start(
         None => remote_backend(&config, connections, &directory, &rates),
     };
     follow_authority(&config, &tasks, &tls, &backend, &tokens, issued)?;
-    let (lan, wan) = (serf_pools::start_lan(&config, &id).await?, serf_pools::start_wan(&config, &id).await?);
+    let lan = serf_pools::start_lan(&config, &id).await.inspect(|lan| watch_name(&tasks, lan))?;
+    let wan = serf_pools::start_wan(&config, &id).await?;
     if let Some((wan, server)) = wan.as_ref().zip(server.as_ref()) {
         serf_pools::flood(&tasks, &lan, wan, &config.datacenter);
         server.follow_datacenters(&tasks, wan);
     }
-    watch_name(&tasks, &lan);
     let heard = lan.events();
     follow_servers(&tasks, &lan, &directory, &config.datacenter);
     if let Some(server) = &server {
@@ -264,7 +264,8 @@ fn bind_http(config: &Config, tls: &Arc<AgentTls>) -> Result<Vec<http_api::Liste
     Ok(sockets)
 }
 
-/// Stops the agent when another node has the same name and most members side with that node.
+/// Stops the agent when another node has the same name and most members side with that node, or when this
+/// agent is a clone of it.
 fn watch_name(tasks: &Tasks, lan: &Pool) {
     let (mut events, name) = (lan.events(), lan.local().name.clone());
     let stop = tasks.stop.clone();
@@ -272,19 +273,20 @@ fn watch_name(tasks: &Tasks, lan: &Pool) {
         let lost = async {
             loop {
                 match events.recv().await {
-                    Ok(PoolEvent::NameLost { rival }) => return Some(rival),
-                    Err(tokio::sync::broadcast::error::RecvError::Closed) => return None,
+                    Ok(PoolEvent::NameLost { rival }) => anyhow::bail!(
+                        "another agent at {rival} has the node name {name:?} too, and most members side with it; give each \
+                         agent a unique node_name"
+                    ),
+                    Ok(PoolEvent::Cloned { original }) => anyhow::bail!(
+                        "the running agent at {original} has the same node name {name:?} and the same node ID, so this \
+                         one is a clone; give it another node_name and an empty data directory"
+                    ),
+                    Err(tokio::sync::broadcast::error::RecvError::Closed) => return Ok(()),
                     Ok(_) | Err(_) => {}
                 }
             }
         };
-        match stop.run_until_cancelled(lost).await.flatten() {
-            Some(rival) => Err(anyhow::anyhow!(
-                "another agent at {rival} has the node name {name:?} too, and most members side with it; give each agent \
-                 a unique node_name"
-            )),
-            None => Ok(()),
-        }
+        stop.run_until_cancelled(lost).await.unwrap_or(Ok(()))
     });
 }
 

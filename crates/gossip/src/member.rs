@@ -73,6 +73,11 @@ pub enum PoolEvent {
         /// Address of the other node.
         rival: SocketAddr,
     },
+    /// A running node has this node's name and ID. This node has not joined, and should stop.
+    Cloned {
+        /// Address of the other node.
+        original: SocketAddr,
+    },
     /// User event, delivered once.
     UserEvent(UserEvent),
 }

@@ -204,7 +204,10 @@ fn log_event(event: &PoolEvent) {
         PoolEvent::Leave(member) => ("Leave", member),
         PoolEvent::Failed(member) => ("Failed", member),
         PoolEvent::Reap(member) => ("Reap", member),
-        PoolEvent::Conflict { .. } | PoolEvent::NameLost { .. } | PoolEvent::UserEvent(_) => return,
+        PoolEvent::Conflict { .. }
+        | PoolEvent::NameLost { .. }
+        | PoolEvent::Cloned { .. }
+        | PoolEvent::UserEvent(_) => return,
     };
     tracing::info!(target: "agent::serf", "serf: EventMember{what}: {} {}", member.name, member.addr.ip());
 }

@@ -141,3 +141,41 @@ fn an_agent_that_left_rejoins_only_if_configured() {
         }
     }
 }
+
+#[test]
+fn a_clone_stops_and_its_original_stays() {
+    let server = Agent::server(&Program::ours(), &["-node=server"]);
+    let join = format!("-retry-join={}", server.address());
+    for (role, count) in [(&["-node=client"][..], 2), (&["-node=second", "-server", "-non-voting-server"], 3)] {
+        let arguments = [role, &[join.as_str()]].concat();
+        let original = Agent::start(&Program::ours(), &arguments);
+        let peers = original.data_dir().join("serf/local.snapshot");
+        eventually("its peers", TIMEOUT, || std::fs::metadata(&peers).map_err(|error| error.to_string()));
+        let image = tempfile::tempdir().unwrap();
+        std::fs::create_dir(image.path().join("serf")).unwrap();
+        for file in ["node-id", "serf/local.snapshot"] {
+            std::fs::copy(original.data_dir().join(file), image.path().join(file)).unwrap();
+        }
+        let data_dir = format!("-data-dir={}", image.path().display());
+        // The original must answer within the timeout, also on a busy machine.
+        let patient = "-hcl=gossip_lan { probe_timeout = \"20s\" probe_interval = \"40s\" }";
+        let mut clone = Agent::start(&Program::ours(), &[&arguments[..], &[&data_dir, patient]].concat());
+        let ended = clone.wait_until_ended();
+        assert!(!ended.status.success() && ended.log.contains("this one is a clone"), "{}", ended.log);
+        let known = server.get_json("/v1/agent/members");
+        assert_eq!(known.as_array().map(Vec::len), Some(count), "{known}");
+        assert!(!known.to_string().contains(&format!("\"{}\"", clone.address())), "{known}");
+    }
+}
+
+#[test]
+fn a_server_does_not_join_the_servers_of_consul() {
+    let Some(oracle) = Program::oracle() else { return };
+    let theirs = Agent::server(&oracle, &["-node=theirs"]);
+    let ours = Agent::server(&Program::ours(), &["-node=ours"]);
+    for (from, to) in [(&ours, &theirs), (&theirs, &ours)] {
+        let refused = from.request("PUT", &format!("/v1/agent/join/{}", to.address()), b"").unwrap();
+        assert!(refused.status == 500 && refused.text().contains("docs/migrating.md"), "{}", refused.text());
+        assert_eq!((members(&ours), members(&theirs)), (1, 1));
+    }
+}

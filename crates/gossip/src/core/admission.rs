@@ -18,8 +18,20 @@ pub enum Admission {
     Any,
     /// Accept nodes of this datacenter whose node ID is unique.
     Datacenter(String),
+    /// Like `Datacenter`, for a client agent that was a member before. It does not join while its original is running.
+    ReturningClient(String),
+    /// Like `ReturningClient`, for a server. It also rejects the servers of HashiCorp's Consul, which would add it to
+    /// their Raft configuration and to DNS.
+    Server(String),
     /// Accept servers of any datacenter.
     Servers,
+}
+
+/// Returns whether a `build` tag is that of Concord, which reports version 2 or later without a revision. Consul has a
+/// revision after the colon, except in some packages of old versions.
+fn is_concord(build: &str) -> bool {
+    let major = build.strip_suffix(':').and_then(|version| version.split('.').next()?.parse::<u32>().ok());
+    major.is_some_and(|major| major >= 2)
 }
 
 impl GossipCore {
@@ -42,10 +54,19 @@ impl GossipCore {
             Admission::Any => None,
             Admission::Servers if tag("role") != "consul" => Some(format!("Member '{node}' is not a server")),
             Admission::Servers => None,
-            Admission::Datacenter(ours) if tag("dc") != ours => {
+            Admission::Datacenter(ours) | Admission::ReturningClient(ours) | Admission::Server(ours)
+                if tag("dc") != ours =>
+            {
                 Some(format!("Member '{node}' part of wrong datacenter '{}'", tag("dc")))
             }
-            Admission::Datacenter(_) => self.conflicting_id(node, tag("id")),
+            Admission::Server(_) if tag("role") == "consul" && !is_concord(tag("build")) => Some(format!(
+                "Member '{node}' is a server of Consul {}, which cannot share a datacenter with servers of Concord: \
+                 see docs/migrating.md",
+                tag("build")
+            )),
+            Admission::Datacenter(_) | Admission::ReturningClient(_) | Admission::Server(_) => {
+                self.conflicting_id(node, tag("id"))
+            }
         }
     }
 
@@ -99,5 +120,16 @@ impl GossipCore {
             let tags = Tags::read(&report.alive.meta).ok()?;
             self.rejection_reason(&report.alive.node, &tags)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn builds_of_consul_are_recognized() {
+        assert!(super::is_concord("2.0.0:"));
+        for build in ["1.8.7:", "1.16.1:e0ab4d29", "2.0.0:1a2b3c4d", ""] {
+            assert!(!super::is_concord(build), "{build}");
+        }
     }
 }

@@ -15,6 +15,7 @@ mod probe;
 mod query;
 mod serf;
 mod streams;
+mod survey;
 
 pub use admission::Admission;
 pub use encryption::Encryption;

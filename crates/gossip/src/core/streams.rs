@@ -16,6 +16,10 @@ use std::net::SocketAddr;
 pub(super) enum StreamPurpose {
     /// Join requested by a user; the result is reported.
     Join,
+    /// Request for the state of this node, before a join through it.
+    Survey(SocketAddr),
+    /// Ping of the address at which the pool knows this node, before a join through `to`.
+    PingTwin { to: SocketAddr, twin: SocketAddr, seq: u32 },
     /// Periodic state exchange.
     PushPull,
     /// TCP ping of a probe.
@@ -26,17 +30,22 @@ impl GossipCore {
     /// Starts to join through the node at `to`. [`Output::Joined`] returns the result.
     pub fn join(&mut self, now: Time, to: SocketAddr) -> StreamId {
         self.now = now;
-        let state = self.local_state(true);
-        let deadline = now + self.timing.stream_timeout;
-        match self.connect(to, Frame::PushPull(state).encode(), deadline, StreamPurpose::Join) {
-            Some(stream) => stream,
-            None => {
-                let stream = self.new_stream();
-                let result = Err("too many streams are open; try again".to_owned());
-                self.out.push(Output::Joined { stream, result });
-                stream
-            }
+        let stream = self.new_stream();
+        if self.streams.len() >= STREAMS_MAX {
+            let result = Err("too many streams are open; try again".to_owned());
+            self.out.push(Output::Joined { stream, result });
+        } else if self.needs_survey() {
+            self.survey(stream, to);
+        } else {
+            self.announce_to(stream, to);
         }
+        stream
+    }
+
+    /// Exchanges the state with the node at `to`, which makes this node a member.
+    pub(super) fn announce_to(&mut self, stream: StreamId, to: SocketAddr) {
+        let state = Frame::PushPull(self.local_state(true)).encode();
+        self.connect_as(stream, to, state, self.now + self.timing.stream_timeout, StreamPurpose::Join);
     }
 
     fn new_stream(&mut self) -> StreamId {
@@ -55,10 +64,22 @@ impl GossipCore {
             return None;
         }
         let stream = self.new_stream();
+        self.connect_as(stream, to, bytes, deadline, purpose);
+        Some(stream)
+    }
+
+    /// Opens a stream with a given ID. The steps of a join share one.
+    pub(super) fn connect_as(
+        &mut self,
+        stream: StreamId,
+        to: SocketAddr,
+        bytes: Vec<u8>,
+        deadline: Time,
+        purpose: StreamPurpose,
+    ) {
         self.streams.insert(stream, purpose);
         let bytes = self.seal_frame(bytes);
         self.out.push(Output::Connect { stream, to, bytes, deadline });
-        Some(stream)
     }
 
     /// Handles the frame received for an [`Output::Connect`], or the error.
@@ -71,13 +92,20 @@ impl GossipCore {
                 self.stream_ping_answered(seq, ack.seq);
             }
             (StreamPurpose::Ping(_), _) => {}
+            (StreamPurpose::PingTwin { twin, seq, .. }, Ok(Frame::Message(Message::Ack(ack)))) if ack.seq == seq => {
+                self.on_original_found(stream, twin);
+            }
+            (StreamPurpose::PingTwin { to, .. }, _) => self.announce_to(stream, to),
             (_, Ok(Frame::PushPull(state))) => {
                 if let Some(rejection_reason) = self.state_rejection_reason(&state) {
                     self.warn_about_peer(&rejection_reason);
-                    if purpose == StreamPurpose::Join {
+                    if purpose != StreamPurpose::PushPull {
                         self.out.push(Output::Joined { stream, result: Err(rejection_reason) });
                     }
                     return;
+                }
+                if let StreamPurpose::Survey(to) = purpose {
+                    return self.on_survey(stream, to, &state);
                 }
                 self.merge(&state, purpose == StreamPurpose::Join);
                 if purpose == StreamPurpose::Join {
@@ -85,7 +113,7 @@ impl GossipCore {
                     self.out.push(Output::Joined { stream, result: Ok(()) });
                 }
             }
-            (StreamPurpose::Join, response) => {
+            (StreamPurpose::Join | StreamPurpose::Survey(_), response) => {
                 let reason = match response {
                     Ok(Frame::Message(Message::Error(text))) => format!("peer refused: {text}"),
                     Ok(_) => "unexpected response from peer: expected its state".to_owned(),
@@ -114,7 +142,7 @@ impl GossipCore {
                 Some(self.seal_frame(response))
             }
             Frame::Message(Message::Ping(ping)) => {
-                if !ping.node.is_empty() && *ping.node != *self.name {
+                if (!ping.node.is_empty() && *ping.node != *self.name) || self.is_own_ping(&ping) {
                     return None;
                 }
                 let ack = Message::Ack(self.ack(ping.seq)).encode();

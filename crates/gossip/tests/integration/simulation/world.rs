@@ -385,7 +385,7 @@ impl World {
             PoolEvent::Conflict { known, claimed } => {
                 panic!("{} sees {} at {claimed} too", self.nodes[node].name, known.name)
             }
-            PoolEvent::UserEvent(_) | PoolEvent::NameLost { .. } => return,
+            PoolEvent::UserEvent(_) | PoolEvent::NameLost { .. } | PoolEvent::Cloned { .. } => return,
         };
         let Node { statuses, others, .. } = &mut self.nodes[node];
         if let Some((before, incarnation)) = statuses.get(&*member.name).copied().or(*others) {

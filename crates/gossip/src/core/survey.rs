@@ -1,0 +1,66 @@
+//! First step of a join, which asks for the members of a pool without announcing this node.
+//!
+//! A peer accepts a joining node before that node can reject the peer. A server would then already be known to the
+//! servers of Consul, and a clone would already have taken the name of its original.
+
+use std::net::SocketAddr;
+
+use rand::Rng as _;
+
+use super::admission::Admission;
+use super::streams::StreamPurpose;
+use super::{GossipCore, Output, StreamId};
+use crate::member::PoolEvent;
+use crate::wire::stream::{Frame, NodeReport, NodeState, PushPull};
+use crate::wire::swim::{Message, Ping};
+use crate::wire::tags::Tags;
+
+impl GossipCore {
+    /// Returns whether a join starts with a survey. It doubles the traffic of a join, so new clients omit it.
+    pub(super) fn needs_survey(&self) -> bool {
+        match self.admission {
+            Admission::Server(_) => true,
+            Admission::ReturningClient(_) => !self.has_live_peers(),
+            Admission::Any | Admission::Datacenter(_) | Admission::Servers => false,
+        }
+    }
+
+    /// Asks the node at `to` for its state.
+    pub(super) fn survey(&mut self, stream: StreamId, to: SocketAddr) {
+        let empty = Frame::PushPull(PushPull { join: false, nodes: Vec::new(), user_state: Vec::new() });
+        self.connect_as(stream, to, empty.encode(), self.now + self.timing.stream_timeout, StreamPurpose::Survey(to));
+    }
+
+    /// Continues a join after the survey. If the pool knows this node at another address, it has either moved or is a
+    /// clone, which a ping to that address decides.
+    pub(super) fn on_survey(&mut self, stream: StreamId, to: SocketAddr, state: &PushPull) {
+        let me = self.me();
+        let is_twin = |report: &&NodeReport| {
+            let has_same_id = |tags: Tags| tags.get("id").is_some() && tags.get("id") == me.tags.get("id");
+            *report.alive.node == *self.name
+                && report.alive.addr != me.addr
+                && matches!(report.state, NodeState::Alive | NodeState::Suspect)
+                && Tags::read(&report.alive.meta).is_ok_and(has_same_id)
+        };
+        let twin = state.nodes.iter().find(is_twin).map(|report| report.alive.addr);
+        let Some(twin) = twin.filter(|twin| !self.has_live_peers() && self.allows(twin.ip())) else {
+            return self.announce_to(stream, to);
+        };
+        let seq = self.rng.random();
+        let ping = Frame::Message(Message::Ping(Ping { seq, node: self.name.to_string() }));
+        let purpose = StreamPurpose::PingTwin { to, twin, seq };
+        self.connect_as(stream, twin, ping.encode(), self.now + self.timing.probe_timeout, purpose);
+    }
+
+    /// Returns whether a ping is this node's own, because its former address still leads to it.
+    pub(super) fn is_own_ping(&self, ping: &Ping) -> bool {
+        self.streams.values().any(|purpose| matches!(purpose, StreamPurpose::PingTwin { seq, .. } if *seq == ping.seq))
+    }
+
+    /// Ends a join because the node at `original` has answered to this node's name.
+    pub(super) fn on_original_found(&mut self, stream: StreamId, original: SocketAddr) {
+        let reason = format!("the agent at {original} has the same node name and node ID");
+        self.out.push(Output::Joined { stream, result: Err(reason) });
+        self.emit(PoolEvent::Cloned { original });
+    }
+}
