@@ -77,6 +77,11 @@ fn establish(one: &Agent, other: &Agent) {
     send(other, "POST", "/v1/peering/establish", &json!({"PeerName": "west", "PeeringToken": token}));
     wait_for_state(other, "west", "ACTIVE");
     wait_for_state(one, "east", "ACTIVE");
+    for name in ["west", "again"] {
+        let body = json!({"PeerName": name, "PeeringToken": token}).to_string();
+        let repeated = other.request("POST", "/v1/peering/establish", body.as_bytes()).expect("an answer");
+        assert_eq!(repeated.status, 403, "a used token must not replace the working link: {}", repeated.text());
+    }
 }
 
 #[test]
