@@ -141,8 +141,14 @@ async fn send(local: &LocalAgent, call: &ServerCall, push: &Push) -> Result<(), 
         _ if push.settles.node => local.agent_token(),
         _ => local.default_token(),
     };
-    let request = Request { datacenter: String::new(), token, action: Action::Write(push.write.clone()) };
-    match call(request).await {
+    let write = |token| call(Request { datacenter: String::new(), token, action: Action::Write(push.write.clone()) });
+    let mut response = write(token.clone()).await;
+    // The token of a registration may have been deleted since. The agent may remove any record of its own node.
+    let is_denied = response.as_ref().is_err_and(|error| error.kind == ErrorKind::Denied);
+    if is_denied && is_removal(&push.settles) && token != local.agent_token() {
+        response = write(local.agent_token()).await;
+    }
+    match response {
         Ok(_) => {
             tracing::debug!(target: "agent::anti_entropy", registration = %push.settles, "synced");
             local.with_registry_mut(|registry| registry.settle(&push.settles));

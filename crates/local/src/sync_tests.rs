@@ -18,12 +18,16 @@ struct Catalog {
     writes: usize,
     unreachable: bool,
     refused: Option<String>,
+    deleted_token: Option<Token>,
 }
 
 impl Catalog {
     fn call(&mut self, request: Request) -> Result<Response, RequestError> {
         if self.unreachable {
             return Err(RequestError::no_leader());
+        }
+        if self.deleted_token.as_ref() == Some(&request.token) {
+            return Err(RequestError::new(ErrorKind::Denied, "ACL not found"));
         }
         match request.action {
             Action::Read(..) => {
@@ -153,6 +157,18 @@ async fn a_rejected_service_does_not_block_the_others() {
     local.sync_now();
     until(&catalog, |c| c.services.len() == 2).await;
     assert!(!catalog.lock().expect("not poisoned").services.contains("b"));
+}
+
+#[tokio::test]
+async fn a_service_is_removed_after_its_token_was_deleted() {
+    let catalog = Arc::default();
+    let local = agent(&catalog, None).await;
+    let web = service(r#"{"Name":"web","Token":"secret"}"#);
+    local.register_service(&web, Source::Remote, false).await.expect("registered");
+    until(&catalog, |c| c.services.contains("web")).await;
+    catalog.lock().expect("not poisoned").deleted_token = Some(Token::new("secret"));
+    assert!(local.deregister_service(&"web".into()).await.expect("removed"));
+    until(&catalog, |c| c.services.is_empty()).await;
 }
 
 #[tokio::test]
