@@ -11,7 +11,7 @@ use bytes::Bytes;
 use connect_ca::Identity;
 use model::Token;
 use server::request::{ErrorKind, RequestError};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -29,6 +29,8 @@ const RETRY_FIRST: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// Period over which renewals are spread after the CA root has changed.
 const ROTATION_SPREAD: Duration = Duration::from_secs(2);
+/// Interval at which the wall clock is read while a renewal is pending. Timers do not notice when it jumps.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Certificate in the format of the HTTP API.
 #[derive(Clone)]
@@ -37,6 +39,8 @@ pub struct Leaf {
     pub json: Bytes,
     /// Index for blocking queries.
     pub index: u64,
+    /// Time after which it is not served.
+    ends: SystemTime,
 }
 
 type LatestLeaf = Option<Result<Leaf, RequestError>>;
@@ -47,6 +51,8 @@ struct Entry {
     seen: watch::Receiver<LatestLeaf>,
     /// Time of the last request, in seconds since the cache was created.
     used: Arc<AtomicU64>,
+    /// Makes the task read the wall clock.
+    wake: Arc<Notify>,
     task: AbortOnDropHandle<()>,
 }
 
@@ -82,6 +88,11 @@ impl LeafCertCache {
         loop {
             let is_late = Instant::now() >= deadline;
             match &*seen.borrow_and_update() {
+                // Its renewal has started.
+                Some(Ok(leaf)) if leaf.ends <= SystemTime::now() && is_late => {
+                    return Err(failed("the certificate has expired and is not renewed yet; try again"));
+                }
+                Some(Ok(leaf)) if leaf.ends <= SystemTime::now() => {}
                 Some(Ok(leaf)) if is_late || leaf.index > min_index => {
                     cache::count("connect_ca_leaf", if is_first { "hit" } else { "miss_new" });
                     return Ok((leaf.clone(), is_first));
@@ -124,6 +135,9 @@ impl LeafCertCache {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(entry) = entries.get(&key).filter(|entry| !entry.task.is_finished()) {
             entry.used.store(now, Ordering::Relaxed);
+            if matches!(&*entry.seen.borrow(), Some(Ok(leaf)) if leaf.ends <= SystemTime::now()) {
+                entry.wake.notify_one();
+            }
             return Ok(entry.seen.clone());
         }
         entries.retain(|_, entry| !entry.task.is_finished());
@@ -134,6 +148,7 @@ impl LeafCertCache {
         }
         let (sender, seen) = watch::channel(None);
         let used = Arc::new(AtomicU64::new(now));
+        let wake = Arc::new(Notify::new());
         let renewer = Renewer {
             backend: backend.clone(),
             datacenter: self.datacenter.clone(),
@@ -142,10 +157,11 @@ impl LeafCertCache {
             token: token.clone(),
             sender,
             used: Arc::clone(&used),
+            wake: Arc::clone(&wake),
             started: self.started,
         };
         let task = AbortOnDropHandle::new(tokio::spawn(renewer.run()));
-        entries.insert(key, Entry { seen: seen.clone(), used, task });
+        entries.insert(key, Entry { seen: seen.clone(), used, wake, task });
         Ok(seen)
     }
 }
@@ -167,6 +183,7 @@ struct Renewer {
     token: Token,
     sender: watch::Sender<LatestLeaf>,
     used: Arc<AtomicU64>,
+    wake: Arc<Notify>,
     started: Instant,
 }
 
@@ -200,13 +217,14 @@ impl Renewer {
     /// index of the roots.
     async fn step(&self, held: &mut Option<CurrentLeaf>, roots_index: u64) -> Result<u64, RequestError> {
         let due = match &*held {
-            Some(held) if roots_index > 0 => held.renew_at.duration_since(SystemTime::now()).unwrap_or_default(),
+            Some(held) if roots_index > 0 => held.renew_at,
             // The servers return the roots immediately.
-            _ => WAIT,
+            _ => SystemTime::now() + WAIT,
         };
-        // If the wait times out, the roots have not changed.
-        let Ok(update) = timeout(due, ca_client::roots(&self.backend, &self.token, roots_index)).await else {
-            return self.renew(held, None).await.map(|()| roots_index);
+        let update = tokio::select! {
+            update = ca_client::roots(&self.backend, &self.token, roots_index) => update,
+            // The roots have not changed.
+            () = sleep_until(due, SystemTime::now, &self.wake) => return self.renew(held, None).await.map(|()| roots_index),
         };
         let KnownRoots { roots, index, .. } = update?;
         if let Some(held) = held.as_ref().filter(|held| held.roots != roots) {
@@ -248,7 +266,13 @@ impl Renewer {
         signed.issued.modify_index = index;
         let json = model::to_json(&signed.issued)
             .map_err(|error| failed(format!("failed to encode the certificate: {error}")))?;
-        Ok((Leaf { json: json.into(), index }, signed.ends, signed.renew_at))
+        let now = SystemTime::now();
+        if signed.ends <= now {
+            // The servers have no better certificate, and asking them without a pause would overload them.
+            tracing::warn!(target: "agent::leaf", "a new certificate has already expired: synchronize the clocks of this agent and the servers");
+            (signed.renew_at, signed.ends) = (now + RETRY_MAX, now + 2 * RETRY_MAX);
+        }
+        Ok((Leaf { json: json.into(), index, ends: signed.ends }, signed.ends, signed.renew_at))
     }
 
     fn is_idle(&self) -> bool {
@@ -257,6 +281,31 @@ impl Renewer {
     }
 }
 
+/// Waits until `clock` has reached a time, even if it jumps.
+async fn sleep_until(due: SystemTime, clock: impl Fn() -> SystemTime, wake: &Notify) {
+    while let Some(left) = due.duration_since(clock()).ok().filter(|left| !left.is_zero()) {
+        // Both results only mean that the clock is read again.
+        let _ = timeout(left.min(CLOCK_INTERVAL), wake.notified()).await;
+    }
+}
+
 fn failed(text: impl Into<String>) -> RequestError {
     RequestError::new(ErrorKind::Failed, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_renewal_is_due_when_the_clock_jumps_past_it() {
+        let (hours, wake) = (AtomicU64::new(0), Notify::new());
+        let at = |hours| SystemTime::UNIX_EPOCH + Duration::from_secs(hours * 3600);
+        let mut renewal = Box::pin(sleep_until(at(48), || at(hours.load(Ordering::Relaxed)), &wake));
+        wake.notify_one();
+        assert!(timeout(Duration::ZERO, &mut renewal).await.is_err());
+        hours.store(100, Ordering::Relaxed);
+        wake.notify_one();
+        assert!(timeout(Duration::ZERO, renewal).await.is_ok());
+    }
 }
