@@ -61,9 +61,9 @@ pub fn inject_faults(end: u64, damages: bool) {
     }
     world::with(|world| world.faults += 1);
     if damages && between(0, 2) == 0 {
-        damage_files(end)
+        damage_files(end);
     } else {
-        one_fault(!damages)
+        one_fault(!damages);
     }
     let pause = Duration::from_millis(between(50, PAUSE_MAX.as_millis() as u64));
     world::after(pause, move || inject_faults(end, damages));

@@ -12,6 +12,7 @@ use openraft::{Raft, ServerState};
 use tokio::time::{Instant, sleep_until};
 
 use super::inbound::LastContact;
+use super::log_store::LogStore;
 use super::settings::Timeouts;
 use super::state_machine::StateMachine;
 use super::storage::rejoin::Rejoin;
@@ -120,6 +121,7 @@ pub(super) async fn run(
     timeouts: Timeouts,
     last_contact: Arc<LastContact>,
     rejoin: Rejoin,
+    log: LogStore,
 ) {
     let mut wake = Instant::now();
     let mut timer = ElectionTimer::new(timeouts, wake);
@@ -151,7 +153,8 @@ pub(super) async fn run(
                  other servers; if their data is lost too, stop this one and run `consul operator raft repair`"
             );
         }
-        if is_due && !is_rejoining && !is_alone && raft.trigger().elect(true).await.is_err() {
+        let may_run = !is_rejoining && !is_alone && !log.is_full();
+        if is_due && may_run && raft.trigger().elect(true).await.is_err() {
             return;
         }
         wake = timer.deadline.min(now + timeouts.heartbeat);

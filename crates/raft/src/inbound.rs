@@ -14,6 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::codec::get_append;
+use super::log_store::LogStore;
 use super::network::SnapshotPiece;
 use super::snapshot::{IncomingSnapshot, SnapshotStore};
 use super::state_machine::{Snapshot, StateMachine};
@@ -42,6 +43,9 @@ impl LastContact {
     }
 }
 
+/// Response of a server that cannot store anything.
+const DISK_FULL: &str = "the disk of this server is full";
+
 /// Response of a server that must not vote.
 const REJOINING: &str = "this server does not vote until it has fetched the state that it lost through damaged files";
 
@@ -53,6 +57,7 @@ pub struct Inbound {
     receiving: Arc<tokio::sync::Mutex<Option<(u64, IncomingSnapshot)>>>,
     last_contact: Arc<LastContact>,
     rejoin: Rejoin,
+    log: LogStore,
 }
 
 impl Inbound {
@@ -61,8 +66,9 @@ impl Inbound {
         snapshots: SnapshotStore,
         last_contact: Arc<LastContact>,
         rejoin: Rejoin,
+        log: LogStore,
     ) -> Self {
-        Self { raft, snapshots, receiving: Arc::default(), last_contact, rejoin }
+        Self { raft, snapshots, receiving: Arc::default(), last_contact, rejoin, log }
     }
 
     /// Handles a request. The argument and the response are encoded.
@@ -82,6 +88,7 @@ impl Inbound {
                 Ok(request) => reply(self.raft.pre_vote(request).await),
                 Err(refusal) => refusal,
             },
+            Method::TransferLeader | Method::SnapshotPiece if self.log.is_full() => refuse(&DISK_FULL),
             Method::TransferLeader if self.rejoin.is_active() => refuse(&REJOINING),
             Method::TransferLeader => match read(&payload) {
                 Ok(request) => reply(self.take_over(request).await),
@@ -109,6 +116,9 @@ impl Inbound {
             Err(error) => return refuse(&error),
         };
         let (started, is_heartbeat) = (Instant::now(), request.entries.is_empty());
+        if !is_heartbeat && self.log.is_full() {
+            return refuse(&DISK_FULL);
+        }
         // The previous entry of a heartbeat is one that this server has acknowledged, so it is durable as well.
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         let completes = self.rejoin.is_completed_by(&request.vote, last, request.leader_commit);

@@ -26,6 +26,7 @@ use super::wal::files::LogDir;
 use super::wal::receipt::Owner;
 use super::wal::record::LogMetadata;
 use super::wal::recovery::{Position, VerifiedLog, read_entry};
+use super::wal::space::Space;
 use super::wal::writer::Writer;
 
 /// Maximum size of the entries in memory, in bytes.
@@ -135,6 +136,7 @@ enum Job {
     Truncate(u64, oneshot::Sender<io::Result<()>>),
     Purge(LogId),
     Owner(Owner),
+    NewFiles(oneshot::Sender<io::Result<()>>),
     Close(oneshot::Sender<()>),
 }
 
@@ -149,6 +151,7 @@ pub struct LogStore {
 struct Disk {
     dir: LogDir,
     jobs: mpsc::Sender<Job>,
+    space: Arc<Space>,
 }
 
 fn lock(memory: &Mutex<LogIndex>) -> std::sync::MutexGuard<'_, LogIndex> {
@@ -174,6 +177,7 @@ impl LogStore {
     pub fn open(log: VerifiedLog) -> Result<Self, WalError> {
         let dir = log.dir.clone();
         let (writer, found) = Writer::open(log)?;
+        let space = writer.space();
         let positions_first = found.marks.first();
         let tail_bytes = found.tail.iter().map(entry_size).sum();
         let memory = LogIndex {
@@ -191,13 +195,14 @@ impl LogStore {
             LogWriter { writer, queue, memory: memory.clone(), positions: Vec::new(), waiters: Vec::new() };
         if fault_injection::is_simulated() {
             tokio::spawn(log_writer.run_in_simulation());
-            return Ok(Self { memory, disk: Some(Disk { dir, jobs }) });
+            return Ok(Self { memory, disk: Some(Disk { dir, jobs, space }) });
         }
+        space.set_may_wait(true);
         std::thread::Builder::new()
             .name("raft-log".to_owned())
             .spawn(move || log_writer.run())
             .map_err(super::wal::files::failed("start the writer thread for", dir.path()))?;
-        Ok(Self { memory, disk: Some(Disk { dir, jobs }) })
+        Ok(Self { memory, disk: Some(Disk { dir, jobs, space }) })
     }
 
     async fn send(&self, job: Job) -> io::Result<()> {
@@ -213,8 +218,31 @@ impl LogStore {
         let _ = self.send(Job::Owner(owner)).await;
     }
 
+    /// Returns whether the log is waiting for room on its disk.
+    pub(crate) fn is_full(&self) -> bool {
+        self.disk.as_ref().is_some_and(|disk| disk.space.is_full())
+    }
+
+    /// Makes a full disk an error from now on, so that it cannot delay a shutdown.
+    pub(crate) fn stop_waiting(&self) {
+        self.disk.iter().for_each(|disk| disk.space.set_may_wait(false));
+    }
+
+    /// Returns the index of the last entry.
+    pub(crate) fn last_index(&self) -> Option<u64> {
+        lock(&self.memory).last.index()
+    }
+
+    /// Writes further entries to new files.
+    pub(crate) async fn start_new_files(&self) -> io::Result<()> {
+        let (sender, done) = oneshot::channel();
+        self.send(Job::NewFiles(sender)).await?;
+        done.await.map_err(|_| stopped())?
+    }
+
     /// Writes all pending data, including the committed position, and stops the writer thread.
     pub async fn close(&self) {
+        self.stop_waiting();
         let (sender, closed) = oneshot::channel();
         if self.disk.is_some() && self.send(Job::Close(sender)).await.is_ok() {
             // The thread has already dropped the sender if it stopped earlier.
@@ -510,6 +538,10 @@ fn write(
             writer.truncate(from)
         }
         Job::Purge(upto) => writer.purge(upto),
+        Job::NewFiles(sender) => {
+            waiters.push(Waiter::Other(sender));
+            writer.start_new_files()
+        }
         Job::Owner(owner) => {
             writer.set_owner(owner);
             writer.commit()

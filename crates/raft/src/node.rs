@@ -36,7 +36,6 @@ use super::state_machine::StateMachine;
 use super::storage::rejoin::Rejoin;
 use super::storage::{RaftFiles, Storage, StorageError};
 use super::types::{Command, Peer, PeerId, TypeConfig};
-use super::wal::receipt::Owner;
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 
 /// Minimum interval of the checks whether a snapshot is due.
@@ -49,8 +48,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// which writes wait for a leader.
 const TRANSFER_ELECTIONS: u32 = 4;
 
-/// Interval at which the receipt is synced while the log grows.
-const RECEIPT_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a pending write checks whether the disk is full.
+const FULL_DISK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Error while starting the node.
 #[derive(Debug, thiserror::Error)]
@@ -105,7 +104,8 @@ pub struct RaftNode {
     pub(super) settings: Arc<RaftSettings>,
     pub(super) last_contact: Arc<LastContact>,
     pub(super) directory: Directory,
-    log: LogStore,
+    pub(super) log: LogStore,
+    pub(super) snapshots: SnapshotStore,
     inbound: Inbound,
     reader: Reader,
     leadership: Leadership,
@@ -143,23 +143,27 @@ impl RaftNode {
                 .await
                 .map_err(|error| StartError::Raft(error.to_string()))?;
             let last_contact = Arc::new(LastContact::default());
-            let inbound = Inbound::new(raft.clone(), snapshots, last_contact.clone(), rejoin.clone());
+            let inbound =
+                Inbound::new(raft.clone(), snapshots.clone(), last_contact.clone(), rejoin.clone(), log.clone());
             let timeouts = Timeouts::new(settings.multiplier);
-            tokio::spawn(super::elections::run(raft.clone(), timeouts, last_contact.clone(), rejoin.clone()));
-            if let Some(dir) = &settings.data_dir {
-                tokio::spawn(record_owner(raft.clone(), log.clone()));
-                tokio::spawn(sync_receipt(raft.clone(), RaftFiles::new(dir)));
-            }
+            tokio::spawn(super::elections::run(
+                raft.clone(),
+                timeouts,
+                last_contact.clone(),
+                rejoin.clone(),
+                log.clone(),
+            ));
             let (sender, leadership) = Leadership::channel();
             let removals = Removals::default();
             tokio::spawn(follow_leadership(raft.clone(), directory.clone(), sender, removals.clone()));
             tokio::spawn(take_snapshots(raft.clone(), settings.snapshot_threshold, settings.snapshot_interval));
-            Ok(Self {
+            let node = Self {
                 raft,
                 settings: Arc::new(settings),
                 last_contact,
                 directory,
                 log,
+                snapshots,
                 inbound,
                 reader,
                 leadership,
@@ -170,7 +174,11 @@ impl RaftNode {
                 restoring: Arc::default(),
                 restored: Arc::default(),
                 lock: Arc::new(Mutex::new(lock)),
-            })
+            };
+            if let Some(dir) = &node.settings.data_dir {
+                node.start_upkeep(RaftFiles::new(dir));
+            }
+            Ok(node)
         })
     }
 
@@ -218,6 +226,26 @@ impl RaftNode {
     #[must_use]
     pub fn is_rejoining(&self) -> bool {
         self.rejoin.is_active()
+    }
+
+    /// Returns whether this server is waiting for room on its disk.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        self.log.is_full()
+    }
+
+    /// Returns the error for a request that found no leader.
+    #[must_use]
+    pub fn no_leader(&self) -> RequestError {
+        let error = RequestError::no_leader();
+        if !self.is_disk_full() {
+            return error;
+        }
+        RequestError::new(error.kind, format!("{error}: {}", self.disk_is_full()))
+    }
+
+    fn disk_is_full(&self) -> String {
+        format!("the disk of the server {} is full; free space in its data directory", self.settings.name)
     }
 
     /// Waits until Raft has stopped, and returns the reason.
@@ -268,7 +296,27 @@ impl RaftNode {
 
     pub(super) async fn propose_within(&self, command: Bytes, limit: Duration) -> Result<Outcome, ProposeError> {
         let mut span = Span::part("raft.propose", Kind::Internal);
-        let written = timeout(limit, self.raft.client_write(Command(command))).await;
+        let is_alone = || self.raft.voter_ids().count() < 2;
+        if self.is_disk_full() {
+            // Another voter is about to take over.
+            return Err(if is_alone() {
+                ProposeError::Failed(failed(&self.disk_is_full()))
+            } else {
+                ProposeError::NotLeader
+            });
+        }
+        let give_up = Instant::now() + limit;
+        let mut write = std::pin::pin!(self.raft.client_write(Command(command)));
+        let written = loop {
+            match timeout_at(give_up.min(Instant::now() + FULL_DISK_INTERVAL), &mut write).await {
+                Err(_) if self.is_disk_full() && is_alone() => {
+                    let text = format!("{}. This write may be applied when there is room", self.disk_is_full());
+                    return Err(ProposeError::Failed(RequestError::new(ErrorKind::Unknown, text)));
+                }
+                Err(_) if Instant::now() < give_up => {}
+                written => break written,
+            }
+        };
         match written {
             Ok(Ok(response)) => {
                 let index = response.log_id.index;
@@ -340,6 +388,8 @@ impl RaftNode {
         let mut tries = 0;
         loop {
             if self.is_outside().await? {
+                // Nobody else would complete the change that removes this server.
+                self.handover().await;
                 return Err(ProposeError::NotLeader);
             }
             match timeout_at(give_up, self.raft.change_membership(change.clone(), retain)).await {
@@ -355,14 +405,13 @@ impl RaftNode {
         }
     }
 
-    /// Returns whether this server has been removed from the configuration. It can still be the leader briefly, if it
-    /// took over while it was being removed. openraft panics if such a leader changes the configuration.
+    /// Returns whether this server is no voter once the current change of the configuration is complete. It can still
+    /// be the leader, if it took over while it was being removed. It must not start a change then: the first step would
+    /// commit its own removal, and openraft panics if a removed leader takes the second one.
     async fn is_outside(&self) -> Result<bool, ProposeError> {
         let id = PeerId(self.settings.id);
         let state = self.raft.with_raft_state(move |state| {
-            let configurations = &state.membership_state;
-            !configurations.effective().nodes().any(|(known, _)| *known == id)
-                && !configurations.committed().voter_ids().any(|voter| voter == id)
+            !state.membership_state.effective().get_joint_config().last().is_some_and(|voters| voters.contains(&id))
         });
         state.await.map_err(|error| ProposeError::Failed(failed(&error)))
     }
@@ -467,7 +516,9 @@ impl RaftNode {
             return Err(ProposeError::NotLeader);
         }
         let replication = metrics.replication.unwrap_or_default();
-        let others = metrics.membership_config.voter_ids().filter(|id| id.0 != self.settings.id);
+        // During a change of the configuration, only the voters that remain can take over.
+        let remaining = metrics.membership_config.get_joint_config().last().cloned().unwrap_or_default();
+        let others = remaining.into_iter().filter(|id| id.0 != self.settings.id);
         let mut targets: Vec<PeerId> = others.filter(|id| to.is_none_or(|to| to == id.0)).collect();
         targets.sort_by_key(|id| replication.get(id).copied().flatten());
         let give_up = Instant::now() + limit;
@@ -505,6 +556,7 @@ impl RaftNode {
 
     /// Stops Raft, closes the log and releases the data directory.
     pub async fn shutdown(&self) {
+        self.log.stop_waiting();
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "Raft did not shut down cleanly");
         }
@@ -531,46 +583,6 @@ async fn open_storage(settings: &RaftSettings) -> Result<(Storage, Rejoin), Star
         storage.log.save_vote(&vote).await.map_err(StartError::DataDir)?;
     }
     Ok((storage, Rejoin::new(files, forgotten)))
-}
-
-/// Records in the receipt whether there are other voters, which a damaged log cannot tell. Runs until Raft stops.
-async fn record_owner(raft: Raft<TypeConfig, StateMachine>, log: LogStore) {
-    let mut metrics = raft.server_metrics();
-    let mut recorded = None;
-    loop {
-        let (id, members) = (*raft.node_id(), metrics.borrow_and_update().membership_config.clone());
-        let owner = Owner { id: id.0, has_peers: members.voter_ids().any(|voter| voter != id) };
-        if members.voter_ids().next().is_some() && recorded.replace(owner) != Some(owner) {
-            log.set_owner(owner).await;
-        }
-        if metrics.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Syncs the receipt beside the writer, so that writes do not wait for it. Runs until Raft stops.
-async fn sync_receipt(raft: Raft<TypeConfig, StateMachine>, files: RaftFiles) {
-    let mut synced = None;
-    loop {
-        sleep(RECEIPT_INTERVAL).await;
-        let (is_running, progress) = {
-            let metrics = raft.metrics();
-            let metrics = metrics.borrow_watched();
-            (metrics.running_state.is_ok(), (metrics.last_log_index, metrics.last_applied))
-        };
-        if !is_running {
-            return;
-        }
-        if synced.replace(progress) == Some(progress) {
-            continue;
-        }
-        let path = files.receipt();
-        let done = super::blocking::run_blocking(move || std::fs::File::open(path)?.sync_data()).await;
-        if let Err(error) = done.and_then(|done| done) {
-            tracing::warn!(target: "agent::server", %error, "failed to sync raft.receipt");
-        }
-    }
 }
 
 /// Regularly checks the log, and creates a snapshot if there are enough entries since the last one. Runs until Raft

@@ -121,7 +121,7 @@ impl RaftNode {
         self.restored.notified().await;
     }
 
-    /// Checks the free disk space before a restore, because a full disk stops the server.
+    /// Checks the free disk space before a restore, because a full disk stops all writes.
     fn check_space(&self, size: u64) -> Result<(), RequestError> {
         let Some(dir) = &self.settings.data_dir else { return Ok(()) };
         let Ok(disk) = nix::sys::statvfs::statvfs(dir) else { return Ok(()) };

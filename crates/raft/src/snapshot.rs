@@ -9,6 +9,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -149,6 +150,7 @@ impl Read for Cursor {
 pub struct SnapshotStore {
     dir: Option<PathBuf>,
     current: Arc<Mutex<Option<(SnapshotMeta, SnapshotData)>>>,
+    generation: Arc<AtomicU64>,
 }
 
 impl SnapshotStore {
@@ -174,11 +176,16 @@ impl SnapshotStore {
                 Err(error) => return Err(naming(&path, &error)),
             }
         }
-        Ok(Self { dir, current: Arc::new(Mutex::new(current)) })
+        Ok(Self { dir, current: Arc::new(Mutex::new(current)), generation: Arc::default() })
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Option<(SnapshotMeta, SnapshotData)>> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the number of times that the snapshot was replaced.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Relaxed)
     }
 
     /// Returns the current snapshot.
@@ -203,9 +210,13 @@ impl SnapshotStore {
                 let path = dir.join(format!("building-{:08x}.tmp", rand::random::<u32>()));
                 let file = private::options().create_new(true).open(&path)?;
                 let mut writer = BufWriter::with_capacity(256 * 1024, &file);
-                write(&mut writer, meta, state)?;
-                writer.flush()?;
+                let written = write(&mut writer, meta, state).and_then(|()| writer.flush());
                 drop(writer);
+                if let Err(error) = written {
+                    // The disk may be full. If this fails too, the file is deleted at the next start.
+                    let _ = std::fs::remove_file(&path);
+                    return Err(error);
+                }
                 file.sync_all()?;
                 SnapshotData::File { file: Arc::new(file), temporary: Some(path) }
             }
@@ -234,6 +245,7 @@ impl SnapshotStore {
         };
         if !is_older {
             *current = Some((meta.clone(), data));
+            self.generation.fetch_add(1, Ordering::Relaxed);
         }
         current.clone().ok_or_else(|| invalid("there is none"))
     }

@@ -3,7 +3,7 @@
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -27,6 +27,9 @@ static APPLIED: Timer = Timer::new("raft.fsm.apply");
 /// Maximum number of entries before the state is published. During a long catch-up, progress is visible and responses
 /// do not wait for its end.
 const BATCH_ENTRIES: usize = 4096;
+
+/// Delay before a snapshot that did not fit on the disk is written again.
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(10);
 
 /// State store with the metadata that Raft needs.
 pub struct StateMachine {
@@ -176,15 +179,26 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let Some(state) = self.state.take() else {
             return Err(io::Error::other("there is no state to snapshot"));
         };
-        let (meta, snapshots) = (self.meta.clone(), self.snapshots.clone());
         let started = Instant::now();
-        let built = blocking::run_blocking(move || {
-            let written = Instant::now();
-            let built = snapshots.build(&meta, &state);
-            metrics::PERSISTED.since(written);
-            built
-        });
-        let (meta, snapshot) = built.await??;
+        let (meta, snapshot) = loop {
+            let (meta, state, snapshots) = (self.meta.clone(), state.clone(), self.snapshots.clone());
+            let built = blocking::run_blocking(move || {
+                let written = Instant::now();
+                let built = snapshots.build(&meta, &state);
+                metrics::PERSISTED.since(written);
+                built
+            });
+            match built.await? {
+                // Each attempt starts with a new file, so it does not depend on an earlier sync.
+                Err(error) if crate::wal::space::is_full(&error) => {
+                    tracing::error!(target: "agent::server", %error, "failed to write a snapshot, will retry");
+                    tokio::time::sleep(FULL_DISK_PAUSE).await;
+                }
+                built => break built?,
+            }
+        };
+        // Freeing the last reference to an old state can take long.
+        blocking::run_blocking(move || drop(state)).await?;
         metrics::TAKEN.since(started);
         Ok(Snapshot { meta, snapshot })
     }

@@ -371,7 +371,7 @@ impl Server {
                 return response;
             }
             if Instant::now() >= give_up {
-                return Err(RequestError::no_leader());
+                return Err(self.raft.no_leader());
             }
             wait_for_change(&mut leadership, leader.leader.is_some(), tries, give_up).await;
             tries += 1;

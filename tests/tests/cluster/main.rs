@@ -10,6 +10,7 @@ mod datacenters;
 mod entrypoint;
 mod expiry;
 mod floods;
+mod full_disk;
 mod guides;
 mod history;
 mod linearizability;

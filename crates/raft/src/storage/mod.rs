@@ -13,6 +13,7 @@ pub mod repair;
 mod salvage;
 #[cfg(test)]
 mod tests;
+mod upkeep;
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -91,7 +91,10 @@ impl LogDir {
     /// Removes a segment, or keeps it as a spare one if there are fewer than [`super::SPARE_SEGMENTS`].
     pub(super) fn discard(&self, sequence: u64) -> Result<(), WalError> {
         let path = self.segment(sequence);
-        if self.list(SPARE)?.len() < super::SPARE_SEGMENTS {
+        if !path.exists() {
+            // Someone has deleted it, which no longer matters.
+            Ok(())
+        } else if self.list(SPARE)?.len() < super::SPARE_SEGMENTS {
             std::fs::rename(&path, self.spare(sequence)).map_err(failed("rename", &path))
         } else {
             std::fs::remove_file(&path).map_err(failed("remove", &path))

@@ -15,6 +15,7 @@ pub mod files;
 pub mod receipt;
 pub mod record;
 pub mod recovery;
+pub mod space;
 pub mod writer;
 
 #[cfg(test)]

@@ -3,11 +3,13 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use super::files::{LogDir, failed, write_at};
 use super::receipt::{Owner, Receipt, boot_id};
 use super::record::{self, HEADER_BYTES, Header, LogMetadata, Record};
 use super::recovery::{Position, Recovered, VerifiedLog};
+use super::space::Space;
 use super::{SEGMENT_BYTES, WalError};
 use crate::private;
 use crate::types::{Entry, LogId, Vote};
@@ -32,6 +34,7 @@ pub struct Writer {
     last_index: Option<u64>,
     segment_bytes: u64,
     receipt: ReceiptFile,
+    space: Arc<Space>,
     #[cfg(test)]
     pub(super) synced: u64,
 }
@@ -58,8 +61,8 @@ impl ReceiptFile {
         Ok(Self { file, path, content, needs_sync: true })
     }
 
-    fn write(&mut self) -> Result<(), WalError> {
-        write_at(&self.file, &self.path, 0, &self.content.encode())?;
+    fn write(&mut self, space: &Space) -> Result<(), WalError> {
+        space.retry(|| write_at(&self.file, &self.path, 0, &self.content.encode()))?;
         if std::mem::take(&mut self.needs_sync) {
             self.file.sync_data().map_err(failed("sync", &self.path))?;
         }
@@ -104,6 +107,7 @@ impl Writer {
             last_index: None,
             segment_bytes,
             receipt,
+            space: Arc::default(),
             #[cfg(test)]
             synced: 0,
         };
@@ -111,6 +115,25 @@ impl Writer {
         writer.commit()?;
         writer.discard_purged()?;
         Ok((writer, found))
+    }
+
+    /// Returns the state of the disk.
+    #[must_use]
+    pub fn space(&self) -> Arc<Space> {
+        self.space.clone()
+    }
+
+    /// Continues with a new segment and a new receipt, because the current files may be damaged.
+    ///
+    /// # Errors
+    /// Returns an error if they cannot be written.
+    pub fn start_new_files(&mut self) -> Result<(), WalError> {
+        self.next_segment()?;
+        self.commit()?;
+        let ReceiptFile { file, path, content, .. } = &mut self.receipt;
+        self.space.retry(|| private::replace(path, &content.encode()).map_err(failed("replace", path)))?;
+        *file = private::options().open(&*path).map_err(failed("open", path))?;
+        Ok(())
     }
 
     /// Appends an entry.
@@ -211,11 +234,11 @@ impl Writer {
         let receipt = &mut self.receipt.content;
         (receipt.sequence, receipt.nonce, receipt.offset) = (self.header.sequence, self.header.nonce, self.offset);
         receipt.vote = self.marks.vote;
-        self.receipt.write()
+        self.receipt.write(&self.space)
     }
 
     pub(super) fn write(&mut self) -> Result<(), WalError> {
-        write_at(&self.file, &self.path, self.offset, &self.buffer)?;
+        self.space.retry(|| write_at(&self.file, &self.path, self.offset, &self.buffer))?;
         self.offset += self.buffer.len() as u64;
         self.buffer.clear();
         if self.buffer.capacity() > 2 * BUFFER_BYTES {
@@ -241,12 +264,16 @@ impl Writer {
         if self.offset + (self.buffer.len() as u64) < self.segment_bytes {
             return Ok(());
         }
+        self.next_segment()
+    }
+
+    fn next_segment(&mut self) -> Result<(), WalError> {
         // The seal must be durable before the next segment exists, because a later segment implies that this one is
         // complete.
         self.put(&Record::Seal);
         self.write_and_sync()?;
         self.closed.push_back((self.header.sequence, self.last_index.take()));
-        (self.file, self.path, self.header) = begin(&self.dir, self.header.sequence + 1)?;
+        (self.file, self.path, self.header) = self.space.retry(|| begin(&self.dir, self.header.sequence + 1))?;
         self.offset = HEADER_BYTES as u64;
         self.receipt.needs_sync = true;
         self.put(&Record::LogMetadata(self.marks.clone()));

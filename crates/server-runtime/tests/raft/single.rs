@@ -99,3 +99,24 @@ async fn another_datacenter_cannot_be_reached() {
     let error = server.backend.call(elsewhere).await.unwrap_err();
     assert_eq!(error.message, "No path to datacenter");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_server_replaces_damaged_files_from_memory() {
+    let (dir, id) = (tempfile::tempdir().unwrap(), Uuid::new_v4());
+    let server = TestServer::start(id, &on_disk(dir.path())).await;
+    server.raft.bootstrap(&[server.as_new()]).await.unwrap();
+    put(&server.backend, "key", "value").await.unwrap();
+    assert_eq!(server.raft.verify_files().await.unwrap(), None);
+    for file in ["raft/wal/00000000000000000001.wal", "raft/snapshots/current.snap", "raft.receipt"] {
+        let path = dir.path().join(file);
+        let mut bytes = std::fs::read(&path).unwrap();
+        bytes[40] ^= 1;
+        std::fs::write(&path, bytes).unwrap();
+        assert_eq!(server.raft.verify_files().await.unwrap().map(|damage| damage.path), Some(path));
+        until("the purge", || !dir.path().join("raft/wal/00000000000000000001.wal").exists()).await;
+    }
+    server.stop().await;
+    let server = TestServer::start(id, &on_disk(dir.path())).await;
+    assert_eq!(get(&server.backend, "key", Consistency::Consistent).await.unwrap().as_deref(), Some("value"));
+    server.stop().await;
+}

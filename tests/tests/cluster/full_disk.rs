@@ -1,0 +1,102 @@
+//! Tests of servers whose disk is full.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use nix::sched::{CloneFlags, unshare};
+use tests::{Agent, Cluster, Program, eventually};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Small file system that only this thread and its processes see.
+struct Disk(tempfile::TempDir);
+
+impl Disk {
+    fn mount() -> Self {
+        unshare(CloneFlags::CLONE_NEWNS).expect("a mount namespace");
+        let dir = tempfile::tempdir().unwrap();
+        let script = "mount --make-rprivate / && mount -t tmpfs -o size=4m disk \"$0\"";
+        assert!(Command::new("sh").args(["-c", script]).arg(dir.path()).status().unwrap().success());
+        Self(dir)
+    }
+
+    fn flag(&self) -> String {
+        format!("-data-dir={}/data", self.0.path().display())
+    }
+
+    /// Fills the disk, and returns the file that does so.
+    fn fill(&self) -> PathBuf {
+        let path = self.0.path().join("filler");
+        assert!(std::fs::write(&path, vec![1; 4 << 20]).is_err());
+        path
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        // If this fails, the mount ends with the thread.
+        let _ = Command::new("umount").arg("--lazy").arg(self.0.path()).status();
+    }
+}
+
+fn wait_for_value(agent: &Agent, path: &str, value: &str) {
+    eventually(value, TIMEOUT, || match agent.request("GET", path, b"")?.text() {
+        text if text == value => Ok(()),
+        text => Err(text),
+    });
+}
+
+fn write_when_possible(agent: &Agent, value: &str) {
+    eventually("a write", TIMEOUT, || match agent.request("PUT", "/v1/kv/key", value.as_bytes())? {
+        response if response.status == 200 => Ok(()),
+        response => Err(response.text()),
+    });
+}
+
+#[test]
+fn a_single_server_answers_reads_and_continues_when_there_is_room() {
+    let disk = Disk::mount();
+    let mut agent = Agent::server(&Program::ours(), &[&disk.flag()]);
+    agent.put_with_retry("/v1/kv/key", "before");
+    let filler = disk.fill();
+    for key in ["large", "refused"] {
+        let refused = agent.request("PUT", &format!("/v1/kv/{key}"), &[1; 100_000]).unwrap();
+        assert!(refused.status == 500 && refused.text().contains("is full"), "{}", refused.text());
+    }
+    wait_for_value(&agent, "/v1/kv/key?raw", "before");
+    std::fs::remove_file(filler).unwrap();
+    write_when_possible(&agent, "after");
+    agent.restart();
+    wait_for_value(&agent, "/v1/kv/key?raw", "after");
+    assert_eq!(agent.request("GET", "/v1/kv/refused", b"").unwrap().status, 404);
+
+    disk.fill();
+    assert_eq!(agent.request("PUT", "/v1/kv/large", &[1; 100_000]).unwrap().status, 500);
+    agent.terminate();
+}
+
+#[test]
+fn a_leader_with_a_full_disk_steps_down_and_catches_up_later() {
+    let (disk, program) = (Disk::mount(), Program::ours());
+    let mut cluster = Cluster { servers: Vec::new() };
+    cluster.add(&program, &["-bootstrap-expect=3", &disk.flag()]);
+    (0..2).for_each(|_| cluster.add(&program, &["-bootstrap-expect=3"]));
+    cluster.wait_for_voters(3);
+    let (full, other) = (&cluster.servers[0], &cluster.servers[1]);
+    write_when_possible(other, "before");
+    wait_for_value(full, "/v1/kv/key?raw&stale", "before");
+    let id = std::fs::read_to_string(disk.0.path().join("data/node-id")).unwrap();
+    eventually("its leadership", TIMEOUT, || match cluster.leader() {
+        0 => Ok(()),
+        _ => Err(other.request("POST", &format!("/v1/operator/raft/transfer-leader?id={id}"), b"")?.text()),
+    });
+    let filler = disk.fill();
+    // The result depends on when the leader changes.
+    other.request("PUT", "/v1/kv/large", &[1; 100_000]).unwrap();
+    eventually("another leader", TIMEOUT, || if cluster.leader() == 0 { Err(full.log()) } else { Ok(()) });
+    wait_for_value(full, "/v1/kv/key?raw&stale", "before");
+    write_when_possible(other, "during");
+    std::fs::remove_file(filler).unwrap();
+    wait_for_value(full, "/v1/kv/key?raw&stale", "during");
+}
