@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use openraft::Raft;
+use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::error::Fatal;
 use openraft::raft::{
     AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
@@ -12,6 +13,7 @@ use openraft::raft::{
 use rpc::message::{self, Method};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 
 use super::codec::get_append;
 use super::log_store::LogStore;
@@ -19,7 +21,7 @@ use super::network::SnapshotPiece;
 use super::snapshot::{IncomingSnapshot, SnapshotStore};
 use super::state_machine::{Snapshot, StateMachine};
 use super::storage::rejoin::Rejoin;
-use super::types::TypeConfig;
+use super::types::{TypeConfig, Vote};
 use super::{blocking, metrics};
 
 /// Time of the last contact with a leader.
@@ -58,6 +60,8 @@ pub struct Inbound {
     last_contact: Arc<LastContact>,
     rejoin: Rejoin,
     log: LogStore,
+    /// Vote of the latest leader whose request was refused because the disk is full.
+    unstored: watch::Sender<Option<Vote>>,
 }
 
 impl Inbound {
@@ -68,12 +72,29 @@ impl Inbound {
         rejoin: Rejoin,
         log: LogStore,
     ) -> Self {
-        Self { raft, snapshots, receiving: Arc::default(), last_contact, rejoin, log }
+        Self {
+            raft,
+            snapshots,
+            receiving: Arc::default(),
+            last_contact,
+            rejoin,
+            log,
+            unstored: watch::Sender::new(None),
+        }
+    }
+
+    /// Returns a receiver for the vote of a leader that Raft cannot accept until the disk has room. Requests can be
+    /// forwarded to that leader anyway.
+    pub(super) fn unstored_vote(&self) -> watch::Receiver<Option<Vote>> {
+        self.unstored.subscribe()
     }
 
     /// Handles a request. The argument and the response are encoded.
     pub async fn handle(&self, method: Method, payload: Bytes) -> Bytes {
         match method {
+            Method::Vote | Method::PreVote | Method::TransferLeader | Method::SnapshotPiece if self.log.is_full() => {
+                refuse(&DISK_FULL)
+            }
             Method::Append => self.append(payload).await,
             Method::Vote => match self.read_vote(&payload) {
                 Ok(request) => {
@@ -88,7 +109,6 @@ impl Inbound {
                 Ok(request) => reply(self.raft.pre_vote(request).await),
                 Err(refusal) => refusal,
             },
-            Method::TransferLeader | Method::SnapshotPiece if self.log.is_full() => refuse(&DISK_FULL),
             Method::TransferLeader if self.rejoin.is_active() => refuse(&REJOINING),
             Method::TransferLeader => match read(&payload) {
                 Ok(request) => reply(self.take_over(request).await),
@@ -116,8 +136,15 @@ impl Inbound {
             Err(error) => return refuse(&error),
         };
         let (started, is_heartbeat) = (Instant::now(), request.entries.is_empty());
-        if !is_heartbeat && self.log.is_full() {
-            return refuse(&DISK_FULL);
+        if self.log.is_full() {
+            let is_new_leader = request.vote > self.raft.server_metrics().borrow_watched().vote;
+            if is_new_leader {
+                let vote = Some(request.vote);
+                self.unstored.send_if_modified(|known| vote > *known && std::mem::replace(known, vote) != vote);
+            }
+            if is_new_leader || !is_heartbeat {
+                return refuse(&DISK_FULL);
+            }
         }
         // The previous entry of a heartbeat is one that this server has acknowledged, so it is durable as well.
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);

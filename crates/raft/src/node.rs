@@ -35,7 +35,7 @@ use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
 use super::storage::rejoin::Rejoin;
 use super::storage::{RaftFiles, Storage, StorageError};
-use super::types::{Command, Peer, PeerId, TypeConfig};
+use super::types::{Command, Peer, PeerId, TypeConfig, Vote};
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 
 /// Minimum interval of the checks whether a snapshot is due.
@@ -155,7 +155,13 @@ impl RaftNode {
             ));
             let (sender, leadership) = Leadership::channel();
             let removals = Removals::default();
-            tokio::spawn(follow_leadership(raft.clone(), directory.clone(), sender, removals.clone()));
+            tokio::spawn(follow_leadership(
+                raft.clone(),
+                directory.clone(),
+                sender,
+                removals.clone(),
+                inbound.unstored_vote(),
+            ));
             tokio::spawn(take_snapshots(raft.clone(), settings.snapshot_threshold, settings.snapshot_interval));
             let node = Self {
                 raft,
@@ -610,6 +616,7 @@ async fn follow_leadership(
     directory: Directory,
     leadership: watch::Sender<LeaderState>,
     removals: Removals,
+    mut unstored: watch::Receiver<Option<Vote>>,
 ) {
     let mut metrics = raft.server_metrics();
     let mut moves = directory.changes();
@@ -622,14 +629,16 @@ async fn follow_leadership(
         removals.lock().unwrap_or_else(PoisonError::into_inner).extend(removed);
         known = ids;
         directory.update_from_configuration(members.nodes().map(|(id, peer)| (id.to_server_id(), peer.address)));
-        let leader = now.current_leader.and_then(|id| {
+        let newer = unstored.borrow_and_update().filter(|vote| *vote > now.vote);
+        let current_leader = newer.map(|vote| vote.leader_id.voted_for).or(now.current_leader);
+        let leader = current_leader.and_then(|id| {
             let server = id.to_server_id();
             let configured = members.get_node(&id).map(|peer| peer.address);
             let address = directory.address(&server).or(configured)?;
             Some((server, address))
         });
-        let is_local = now.state == ServerState::Leader && now.current_leader == Some(now.id);
-        let state = LeaderState { leader, is_local, term: now.vote.leader_id.term };
+        let is_local = now.state == ServerState::Leader && current_leader == Some(now.id);
+        let state = LeaderState { leader, is_local, term: newer.unwrap_or(now.vote).leader_id.term };
         leadership.send_if_modified(|old| {
             let is_new = *old != state;
             *old = state;
@@ -638,6 +647,7 @@ async fn follow_leadership(
         let ended = tokio::select! {
             changed = metrics.changed() => changed.is_err(),
             changed = moves.changed() => changed.is_err(),
+            changed = unstored.changed() => changed.is_err(),
         };
         if ended || leadership.is_closed() {
             return;

@@ -96,7 +96,7 @@ fn a_leader_with_a_full_disk_steps_down_and_catches_up_later() {
     other.request("PUT", "/v1/kv/large", &[1; 100_000]).unwrap();
     eventually("another leader", TIMEOUT, || if cluster.leader() == 0 { Err(full.log()) } else { Ok(()) });
     wait_for_value(full, "/v1/kv/key?raw&stale", "before");
-    write_when_possible(other, "during");
+    write_when_possible(full, "during");
     std::fs::remove_file(filler).unwrap();
     wait_for_value(full, "/v1/kv/key?raw&stale", "during");
 }

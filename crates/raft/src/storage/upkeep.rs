@@ -74,7 +74,7 @@ impl RaftNode {
     async fn step_down_when_full(&self) {
         loop {
             sleep(DISK_INTERVAL).await;
-            if self.is_disk_full() {
+            if self.is_disk_full() && self.leadership().is_local() {
                 self.handover().await;
             }
         }
