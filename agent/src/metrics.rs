@@ -129,7 +129,7 @@ pub(crate) fn collect(lan: &Pool, raft: Option<&RaftNode>) {
         gauges.push(Gauge::new("raft.peers", raft.configuration().servers.len() as f64));
         gauges.push(Gauge::new("raft.commitNumLogs", LAST_BATCH.load(Ordering::Relaxed) as f64));
         gauges.push(Gauge::new("raft.leader.dispatchNumLogs", raft_metrics::last_dispatch() as f64));
-        gauges.push(Gauge::new("raft.election.patience", raft_metrics::election_patience_ms() as f64));
+        gauges.push(Gauge::new("raft.election.extra_timeout", raft_metrics::extra_election_timeout_ms() as f64));
         gauges.push(Gauge::new("raft.storage.full", f64::from(u8::from(raft.is_disk_full()))));
         gauges.push(Gauge::new("raft.storage.rejoining", f64::from(u8::from(raft.is_rejoining()))));
         gauges.push(Gauge::new("rpc.queries_blocking", server_runtime::queries_blocking() as f64));

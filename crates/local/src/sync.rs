@@ -143,7 +143,7 @@ async fn send(local: &LocalAgent, call: &ServerCall, push: &Push) -> Result<(), 
     };
     let write = |token| call(Request { datacenter: String::new(), token, action: Action::Write(push.write.clone()) });
     let mut response = write(token.clone()).await;
-    // The token of a registration may have been deleted since. The agent may remove any record of its own node.
+    // The token of a registration may have been deleted since. The agent may remove any record of its node.
     let is_denied = response.as_ref().is_err_and(|error| error.kind == ErrorKind::Denied);
     if is_denied && is_removal(&push.settles) && token != local.agent_token() {
         response = write(local.agent_token()).await;

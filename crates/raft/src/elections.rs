@@ -20,7 +20,7 @@ use super::types::{TypeConfig, Vote};
 
 /// Maximum time that is added to the election timeout. The sum is well below the time for which requests wait for a
 /// leader.
-const PATIENCE_MAX: Duration = Duration::from_secs(3);
+const EXTRA_MAX: Duration = Duration::from_secs(3);
 
 /// Time in which the added time halves without new delays.
 const HALF_LIFE: Duration = Duration::from_secs(15);
@@ -48,7 +48,7 @@ struct Observation {
 struct ElectionTimer {
     timeouts: Timeouts,
     /// Added time, and when it was set.
-    patience: (Duration, Instant),
+    extra: (Duration, Instant),
     vote: Option<Vote>,
     contact: Option<Instant>,
     /// Time of the last message from the leader of `vote`.
@@ -59,20 +59,20 @@ struct ElectionTimer {
 
 impl ElectionTimer {
     fn new(timeouts: Timeouts, now: Instant) -> Self {
-        let patience = (Duration::ZERO, now);
-        Self { timeouts, patience, vote: None, contact: None, heard: None, deadline: now, postponements: 0 }
+        let extra = (Duration::ZERO, now);
+        Self { timeouts, extra, vote: None, contact: None, heard: None, deadline: now, postponements: 0 }
     }
 
-    fn patience(&self, now: Instant) -> Duration {
-        let (patience, since) = self.patience;
-        patience.mul_f64(0.5_f64.powf(now.duration_since(since).div_duration_f64(HALF_LIFE)))
+    fn extra(&self, now: Instant) -> Duration {
+        let (extra, since) = self.extra;
+        extra.mul_f64(0.5_f64.powf(now.duration_since(since).div_duration_f64(HALF_LIFE)))
     }
 
     /// Records a delay of this server or its leader. Returns whether it was long enough to count.
     fn note_delay(&mut self, delay: Duration, now: Instant) -> bool {
         let counts = delay >= self.timeouts.election;
         if counts {
-            self.patience = (self.patience(now).max(2 * delay).min(PATIENCE_MAX), now);
+            self.extra = (self.extra(now).max(2 * delay).min(EXTRA_MAX), now);
         }
         counts
     }
@@ -95,7 +95,7 @@ impl ElectionTimer {
         (self.vote, self.contact) = (Some(vote), contact);
         // A candidate waits until its requests for votes have timed out.
         let least = if seen.is_candidate { lease } else { election };
-        let timeout = least + election.mul_f64(random) + self.patience(now);
+        let timeout = least + election.mul_f64(random) + self.extra(now);
         if is_new_vote || is_new_contact || seen.is_leader {
             let since = contact.filter(|_| is_new_contact && !has_stalled).unwrap_or(now);
             self.deadline = since + timeout + if vote.committed { lease } else { Duration::ZERO };
@@ -144,7 +144,7 @@ pub(super) async fn run(
         // openraft elects the only voter without a delay.
         raft.runtime_config().elect(is_alone && !is_rejoining);
         let is_due = timer.is_due(seen, rand::random());
-        super::metrics::set_election_patience(timer.patience(now));
+        super::metrics::set_extra_election_timeout(timer.extra(now));
         if is_due && is_rejoining && now.duration_since(reminded) >= REMINDER_INTERVAL {
             reminded = now;
             tracing::error!(

@@ -39,16 +39,16 @@ const APPLIED_MAX: usize = 4096;
 static APPLIED: Mutex<VecDeque<(u64, SystemTime, Duration)>> = Mutex::new(VecDeque::new());
 
 /// Time that is added to the election timeout, in milliseconds.
-static ELECTION_PATIENCE: AtomicU64 = AtomicU64::new(0);
+static EXTRA_ELECTION_TIMEOUT: AtomicU64 = AtomicU64::new(0);
 
-pub(super) fn set_election_patience(patience: Duration) {
-    ELECTION_PATIENCE.store(patience.as_millis() as u64, Ordering::Relaxed);
+pub(super) fn set_extra_election_timeout(extra: Duration) {
+    EXTRA_ELECTION_TIMEOUT.store(extra.as_millis() as u64, Ordering::Relaxed);
 }
 
 /// Returns the time that is added to the election timeout because of recent stalls, in milliseconds.
 #[must_use]
-pub fn election_patience_ms() -> u64 {
-    ELECTION_PATIENCE.load(Ordering::Relaxed)
+pub fn extra_election_timeout_ms() -> u64 {
+    EXTRA_ELECTION_TIMEOUT.load(Ordering::Relaxed)
 }
 
 /// Sets whether this server is the leader.

@@ -40,10 +40,10 @@ fn write(server: &Agent, stop: &AtomicBool) -> (u64, u64) {
     (done, failed)
 }
 
+/// The numbers depend on the machine, so they are only printed. `STALL_SECONDS` sets the duration of the stalls.
 #[test]
-#[ignore = "a measurement that takes a minute; `STALL_SECONDS` changes its duration"]
-fn elections_and_failed_writes_of_stalling_servers() {
-    let seconds = std::env::var("STALL_SECONDS").map_or(50, |text| text.parse().expect("a number"));
+fn a_cluster_works_after_stalls() {
+    let seconds = std::env::var("STALL_SECONDS").map_or(5, |text| text.parse().expect("a number"));
     let mut cluster = Cluster::start(&Program::ours(), 3, &[]);
     let (before, stop) = (term(&cluster.servers[cluster.leader()]), &AtomicBool::new(false));
     let (done, failed) = std::thread::scope(|scope| {
@@ -57,6 +57,7 @@ fn elections_and_failed_writes_of_stalling_servers() {
         let counts = writers.into_iter().map(|writer| writer.join().expect("a writer does not panic"));
         counts.fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1))
     });
+    cluster.servers[0].put_with_retry("/v1/kv/load", "x");
     let terms = term(&cluster.servers[cluster.leader()]) - before;
     println!("measured: {seconds} s of stalls: {terms} new terms, {done} writes, {failed} failed");
 
