@@ -164,10 +164,10 @@ async fn a_service_is_removed_after_its_token_was_deleted() {
     let catalog = Arc::default();
     let local = agent(&catalog, None).await;
     let web = service(r#"{"Name":"web","Token":"secret"}"#);
-    local.register_service(&web, Source::Remote, false).await.expect("registered");
+    local.register_service(&web, &anyone(), false).await.expect("registered");
     until(&catalog, |c| c.services.contains("web")).await;
     catalog.lock().expect("not poisoned").deleted_token = Some(Token::new("secret"));
-    assert!(local.deregister_service(&"web".into()).await.expect("removed"));
+    assert!(local.deregister_service(&"web".into(), &anyone()).await.expect("removed"));
     until(&catalog, |c| c.services.is_empty()).await;
 }
 

@@ -12,7 +12,7 @@ use crate::flags::{Flag, Parsed, ValueKind};
 /// The row.
 pub const COMMAND: Command = Command {
     name: "operator raft repair",
-    synopsis: "Show damage in the Raft files of a server, and keep what is readable",
+    synopsis: "Show and repair damage in the Raft files of a server",
     usage: "[options]",
     about: "Verifies the Raft files of a stopped server, and shows what is damaged and which log entries are lost. \
             With -yes, it moves the files aside and builds a new state from all readable entries; the server is \
