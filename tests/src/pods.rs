@@ -56,13 +56,18 @@ impl Pod {
     }
 
     fn ip(&self, arguments: &str) {
+        self.run(&format!("ip {arguments}"));
+    }
+
+    /// Runs a command in the network of the pod. Its words are separated by spaces.
+    ///
+    /// # Panics
+    /// Panics when it fails.
+    pub fn run(&self, command: &str) {
         let pid = self.namespace();
-        let status = Command::new("nsenter")
-            .args(["-t", &pid, "-n", "ip"])
-            .args(arguments.split(' '))
-            .status()
-            .expect("nsenter");
-        assert!(status.success(), "ip {arguments}: {status}");
+        let status =
+            Command::new("nsenter").args(["-t", &pid, "-n"]).args(command.split(' ')).status().expect("nsenter");
+        assert!(status.success(), "{command}: {status}");
     }
 
     /// Runs a function in the network of the pod, including all threads that it starts.
@@ -85,12 +90,7 @@ impl Pod {
 /// Panics when they cannot be started.
 #[must_use]
 pub fn pair() -> [Pod; 2] {
-    let pods = [Pod::new(Ipv4Addr::new(10, 88, 0, 1)), Pod::new(Ipv4Addr::new(10, 88, 0, 2))];
-    crate::eventually("the processes to enter their namespaces", std::time::Duration::from_secs(20), || {
-        let own = fs::read_link("/proc/self/ns/net").map_err(|error| error.to_string())?;
-        let is_apart = |pod: &Pod| fs::read_link(pod.network()).is_ok_and(|namespace| namespace != own);
-        if pods.iter().all(is_apart) { Ok(()) } else { Err("still in that of the test".to_owned()) }
-    });
+    let pods: [Pod; 2] = start();
     let [one, two] = &pods;
     one.ip(&format!("link add eth0 type veth peer name eth0 netns {}", two.namespace()));
     for pod in &pods {
@@ -99,6 +99,42 @@ pub fn pair() -> [Pod; 2] {
         pod.ip("link set eth0 up");
         pod.ip("route add default dev eth0");
     }
+    pods
+}
+
+/// Starts a node with a bridge, and two pods on it whose gateway it is. The node comes first.
+///
+/// # Panics
+/// Panics when they cannot be started.
+#[must_use]
+pub fn node_with_pods() -> [Pod; 3] {
+    let all: [Pod; 3] = start();
+    let [node, pods @ ..] = &all;
+    for command in ["link set lo up", "link add bridge0 type bridge", "link set bridge0 up"] {
+        node.ip(command);
+    }
+    node.ip(&format!("address add {}/24 dev bridge0", node.address));
+    node.inside(|| fs::write("/proc/sys/net/ipv4/ip_forward", "1")).expect("the node forwards packets");
+    for (number, pod) in pods.iter().enumerate() {
+        node.ip(&format!("link add pod{number} type veth peer name eth0 netns {}", pod.namespace()));
+        node.ip(&format!("link set pod{number} master bridge0 up"));
+        pod.ip("link set lo up");
+        pod.ip(&format!("address add {}/24 dev eth0", pod.address));
+        pod.ip("link set eth0 up");
+        pod.ip(&format!("route add default via {}", node.address));
+    }
+    all
+}
+
+/// Starts pods without links, with the addresses from 10.88.0.1 on.
+fn start<const N: usize>() -> [Pod; N] {
+    let pods: [Pod; N] =
+        std::array::from_fn(|index| Pod::new(Ipv4Addr::new(10, 88, 0, u8::try_from(index + 1).expect("few pods"))));
+    crate::eventually("the processes to enter their namespaces", std::time::Duration::from_secs(20), || {
+        let own = fs::read_link("/proc/self/ns/net").map_err(|error| error.to_string())?;
+        let is_apart = |pod: &Pod| fs::read_link(pod.network()).is_ok_and(|namespace| namespace != own);
+        if pods.iter().all(is_apart) { Ok(()) } else { Err("still in that of the test".to_owned()) }
+    });
     pods
 }
 

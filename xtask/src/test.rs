@@ -51,6 +51,7 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("serf", "serf"),
     ("ip", "iproute2"),
     ("cc", "gcc"),
+    ("iptables", "iptables"),
     // The commands in docs/ use these.
     ("curl", "curl"),
     ("dig", "bind9-dnsutils"),

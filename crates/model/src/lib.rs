@@ -77,7 +77,7 @@ pub use locality::Locality;
 pub use member::{AgentMember, MemberStatus};
 pub use mesh_ca::{CaRoot, MeshCa};
 pub use mesh_traffic::{Calls, MeshTraffic};
-pub use meta::{InvalidMeta, validate_meta};
+pub use meta::{InvalidMeta, META_VALUE_MAX, validate_meta};
 pub use node::Node;
 pub use operator::{RaftConfiguration, RaftServer};
 pub use peering::{ExportVersion, ImportedService, Peering, PeeringState};

@@ -8,8 +8,27 @@ pub const KUBERNETES_NODE: &str = "concord-k8s-node";
 pub const POD_UID: &str = "concord-pod-uid";
 
 /// Metadata of a pod's proxy: addresses of Kubernetes Services that lead to the pod, as `ADDRESS:PORT=PORT OF THE POD`, separated
-/// by commas.
+/// by commas. [`STICKY`] and [`LOCAL`] can follow each. Long lists continue in keys that begin with this one.
 pub const SERVICE_ADDRESSES: &str = "concord-service-addresses";
+
+/// Suffix of the address of a Service that sends all connections of a caller to the same pod.
+pub const STICKY: &str = "/sticky";
+
+/// Suffix of the address of a Service that only leads to pods on the node of the caller.
+pub const LOCAL: &str = "/local";
+
+/// Metadata of a pod's proxy, instead of [`KUBERNETES_NODE`]: the node of a pod with Envoy. The node proxy handles the connections
+/// that Envoy does not.
+pub const ENVOY_NODE: &str = "concord-envoy-node";
+
+/// Metadata of a pod's proxy: the namespace of the pod.
+pub const NAMESPACE: &str = "external-k8s-ns";
+
+/// Metadata of a pod's proxy: the ports that the kubelet calls, separated by commas.
+pub const PROBE_PORTS: &str = "concord-probe-ports";
+
+/// Metadata of a pod's proxy: the ports that accept callers from outside of the mesh, separated by commas.
+pub const PLAINTEXT_PORTS: &str = "concord-plaintext-ports";
 
 /// Port of a pod for connections of other proxies.
 pub const PORT: u16 = 15_008;
@@ -17,5 +36,14 @@ pub const PORT: u16 = 15_008;
 /// Port of the node proxies for metrics.
 pub const METRICS_PORT: u16 = 9102;
 
-/// Service whose tags are the namespaces that take part in the mesh.
+/// Service whose tags are the namespaces whose pods wait for the network plugin.
 pub const NAMESPACES: &str = "kubernetes-mesh";
+
+/// Service whose tags are the namespaces that take part in the mesh, and their pods that do not, as [`EXCLUDED`] and the UID.
+pub const MEMBERS: &str = "kubernetes-mesh-members";
+
+/// Prefix of the tags of [`MEMBERS`] that name a pod.
+pub const EXCLUDED: &str = "excluded/";
+
+/// Environment variable of the node proxies: the host name of a Service that exists as long as the mesh.
+pub const SERVICE_VARIABLE: &str = "CONCORD_MESH_SERVICE";

@@ -9,6 +9,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -19,10 +20,11 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, accept
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::limits::{MARK, OUTBOUND_PORT};
-use crate::netfilter;
+use crate::netfilter::{self, Inbound};
 use crate::plugin::install::{Directories, Installation, remove};
 use crate::plugin::{self, PluginConfig};
-use crate::sockets::{DONE, Task, receive, send};
+use crate::pods::Ports;
+use crate::sockets::{DONE, ENDED, Task, receive, send};
 
 /// Connections that wait to be accepted by the proxy.
 const BACKLOG: i32 = 1024;
@@ -30,12 +32,45 @@ const BACKLOG: i32 = 1024;
 const LISTENING: &str = "0A";
 
 /// Connections to pods from outside of the mesh. They are counted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plaintext {
-    /// Address of the node. Connections from there, such as kubelet probes, are neither counted nor refused.
+    /// Address of the node. Probes of its kubelet are neither counted nor refused.
     pub node: Ipv4Addr,
     /// Refuse them.
     pub is_refused: bool,
+    /// File of the node's network namespace. Defaults to that of the parent process, which is the container runtime.
+    pub node_network: Option<PathBuf>,
+}
+
+/// Network namespace of the node, where a rule distinguishes the kubelet from other callers with the node's address.
+struct NodeNetwork {
+    namespace: File,
+    /// Default time to live of packets.
+    ttl: u8,
+}
+
+impl NodeNetwork {
+    /// Opens the namespace, and enters it with this thread.
+    fn open(plaintext: &Plaintext) -> io::Result<Self> {
+        let path = plaintext.node_network.clone().unwrap_or_else(|| format!("/proc/{}/ns/net", parent_id()).into());
+        let explain = |error: io::Error| {
+            let text = format!("cannot enter the node's network at {}: {error}; set -node-network", path.display());
+            io::Error::new(error.kind(), text)
+        };
+        let namespace = File::open(&path).map_err(explain)?;
+        if plaintext.node_network.is_none() && namespace.metadata()?.ino() == fs::metadata("/proc/self/ns/net")?.ino() {
+            return Err(explain(io::Error::other("it is the helper's own network")));
+        }
+        setns(&namespace, CloneFlags::CLONE_NEWNET).map_err(|error| explain(error.into()))?;
+        let ttl = fs::read_to_string("/proc/sys/net/ipv4/ip_default_ttl")?.trim().parse().map_err(io::Error::other)?;
+        Ok(Self { namespace, ttl })
+    }
+
+    /// Adds the rule again if another program has removed it, for example a firewall that restarts.
+    fn repair(&self) -> io::Result<()> {
+        setns(&self.namespace, CloneFlags::CLONE_NEWNET)?;
+        if netfilter::reserves_ttl()? { Ok(()) } else { netfilter::reserve_ttl(self.ttl) }
+    }
 }
 
 /// Network plugin that the helper installs.
@@ -52,6 +87,8 @@ pub struct Plugin {
 struct Helper {
     namespaces: Mutex<HashMap<String, File>>,
     plaintext: Option<Plaintext>,
+    /// Set if plain connections are refused.
+    refusing: Option<NodeNetwork>,
     plugin: Option<(Plugin, Installation)>,
 }
 
@@ -59,8 +96,12 @@ struct Helper {
 /// counted. Without `plugin`, pods join the mesh after their start.
 ///
 /// # Errors
-/// Fails when the socket cannot be used.
+/// Fails when the socket cannot be used, or when connections must be refused and the node's network cannot be changed.
 pub fn serve(path: &Path, plaintext: Option<Plaintext>, plugin: Option<Plugin>) -> io::Result<()> {
+    let refusing = plaintext.as_ref().filter(|plaintext| plaintext.is_refused).map(NodeNetwork::open).transpose()?;
+    if let Some(network) = &refusing {
+        netfilter::reserve_ttl(network.ttl)?;
+    }
     // The proxy runs as another user. Only the containers of its pod see the file.
     let socket = listen_at(path, 0o666)?;
     tracing::info!(target: "agent::proxy", path = %path.display(), "waiting for the proxy");
@@ -68,7 +109,7 @@ pub fn serve(path: &Path, plaintext: Option<Plaintext>, plugin: Option<Plugin>) 
         let installation = Installation::new(plugin.directories.clone());
         (plugin, installation)
     };
-    let helper = Arc::new(Helper { namespaces: Mutex::default(), plaintext, plugin: plugin.map(install) });
+    let helper = Arc::new(Helper { namespaces: Mutex::default(), plaintext, refusing, plugin: plugin.map(install) });
     loop {
         let connection = accept_with(&socket, SocketFlags::CLOEXEC)?;
         let helper = Arc::clone(&helper);
@@ -105,35 +146,25 @@ impl Helper {
     fn handle(&self, request: &str, mut received: Vec<OwnedFd>) -> io::Result<(String, Vec<OwnedFd>)> {
         let task = Task::parse(request).ok_or_else(|| io::Error::other("unknown request"))?;
         let sockets = match task {
-            Task::Join(pod) => {
-                self.enter(pod)?;
-                let outgoing = listener(Ipv4Addr::LOCALHOST, OUTBOUND_PORT)?;
-                let incoming = listener(Ipv4Addr::UNSPECIFIED, mesh_pod::PORT)?;
-                match self.plaintext {
-                    None => netfilter::redirect()?,
-                    // Depending on the network plugin, the node uses its own address or that of the gateway.
-                    Some(Plaintext { node, is_refused }) => {
-                        netfilter::redirect_and_count(&[gateways()?, vec![node]].concat(), is_refused)?;
-                    }
-                }
-                vec![outgoing, incoming]
-            }
+            Task::Join(pod, ports) => self.join(pod, &ports)?,
             Task::Connect(pod) => {
                 self.enter(pod)?;
                 let socket = Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
                 socket.set_mark(MARK)?;
                 vec![socket.into()]
             }
-            Task::Leave(pod) => {
-                self.enter(pod)?;
-                // Another proxy may have taken over during an update. Without a listener, the pod has not joined.
-                if listeners_at(OUTBOUND_PORT)? == 1 {
-                    netfilter::remove()?;
+            Task::Leave(pod) => self.leave(pod).map(|()| Vec::new())?,
+            Task::Release(pod) => return self.release(pod).map(|runs| (pod_state(runs), Vec::new())),
+            Task::Find(pod) => return Ok((pod_state(find(pod)?.is_some()), Vec::new())),
+            Task::ReleaseNode => {
+                if let Some(network) = &self.refusing {
+                    setns(&network.namespace, CloneFlags::CLONE_NEWNET)?;
+                    netfilter::release_ttl()?;
                 }
-                self.namespaces().remove(pod);
                 Vec::new()
             }
             Task::Outside(pod) => {
+                self.refusing.iter().try_for_each(NodeNetwork::repair)?;
                 self.enter(pod)?;
                 let callers = netfilter::outside()?.into_iter().map(|(address, count)| format!("{address}={count}"));
                 return Ok((callers.collect::<Vec<_>>().join(","), Vec::new()));
@@ -141,6 +172,11 @@ impl Helper {
             Task::Enter(pod) => {
                 let namespace = received.pop().ok_or_else(|| io::Error::other("the namespace is missing"))?;
                 self.namespaces().insert(pod.to_owned(), namespace.into());
+                if self.refusing.is_some() {
+                    // The pod may start before it is registered.
+                    self.enter(pod)?;
+                    self.filter(&Ports { probes: Some(Vec::new()), ..Ports::default() })?;
+                }
                 Vec::new()
             }
             Task::Listen => {
@@ -151,7 +187,7 @@ impl Helper {
             Task::Install(listener, namespaces) => {
                 if let Some((plugin, installation)) = self.plugin_of(listener) {
                     plugin.note_proxy()?;
-                    installation.set(&plugin.settings(&namespaces))?;
+                    installation.set(&plugin.settings(&namespaces, self.refusing.is_some()))?;
                 }
                 Vec::new()
             }
@@ -164,6 +200,53 @@ impl Helper {
             }
         };
         Ok((String::new(), sockets))
+    }
+
+    /// Adds the rules of a pod. Returns the listeners for its outgoing and incoming connections.
+    fn join(&self, pod: &str, ports: &Ports) -> io::Result<Vec<OwnedFd>> {
+        self.refusing.iter().try_for_each(NodeNetwork::repair)?;
+        self.enter(pod)?;
+        // A program of the pod may have taken one of the ports. The pod is protected anyway.
+        let incoming = listener(Ipv4Addr::UNSPECIFIED, mesh_pod::PORT);
+        let proxies: Vec<u16> = incoming.iter().map(|_| mesh_pod::PORT).chain(ports.envoy).collect();
+        self.filter(&Ports { plaintext: [&ports.plaintext[..], &proxies].concat(), ..ports.clone() })?;
+        let (incoming, outgoing) = (incoming?, listener(Ipv4Addr::LOCALHOST, OUTBOUND_PORT)?);
+        netfilter::redirect(if ports.envoy.is_some() { &proxies } else { &[] })?;
+        Ok(vec![outgoing, incoming])
+    }
+
+    /// Counts or refuses connections from outside of the mesh in the namespace of this thread.
+    fn filter(&self, ports: &Ports) -> io::Result<()> {
+        let Some(plaintext) = &self.plaintext else { return netfilter::accept_all() };
+        netfilter::filter(&Inbound {
+            open_ports: &ports.plaintext,
+            // Depending on the network plugin, the node uses its own address or that of the gateway.
+            node: &[gateways()?, vec![plaintext.node]].concat(),
+            probe_ports: ports.probes.as_deref(),
+            refuses_without_ttl: self.refusing.as_ref().map(|network| network.ttl),
+        })
+    }
+
+    /// Removes the redirection of a pod. Plain connections stay refused while no proxy runs.
+    fn leave(&self, pod: &str) -> io::Result<()> {
+        self.enter(pod)?;
+        // Another proxy may have taken over during an update. Without a listener, the pod has not joined.
+        if listeners_at(OUTBOUND_PORT)? == 1 {
+            netfilter::stop_redirecting()?;
+        }
+        self.namespaces().remove(pod);
+        Ok(())
+    }
+
+    /// Lets a pod accept all connections again. Returns false if it does not run.
+    fn release(&self, pod: &str) -> io::Result<bool> {
+        let known = self.namespaces().get(pod).map(File::try_clone).transpose()?;
+        let Some(namespace) = known.map_or_else(|| find(pod), |known| Ok(Some(known)))? else { return Ok(false) };
+        setns(&namespace, CloneFlags::CLONE_NEWNET)?;
+        if listeners_at(OUTBOUND_PORT)? > 0 {
+            return Err(io::Error::other("a proxy still serves the pod"));
+        }
+        netfilter::accept_all().map(|()| true)
     }
 
     /// Returns the network plugin while it uses this listener. During an update, or with several clusters, another one replaces it.
@@ -191,12 +274,13 @@ impl Helper {
 }
 
 impl Plugin {
-    fn settings(&self, namespaces: &[&str]) -> PluginConfig {
+    fn settings(&self, namespaces: &[&str], always_waits: bool) -> PluginConfig {
         PluginConfig {
             name: plugin::NAME.to_owned(),
             socket: self.socket.to_string_lossy().into_owned(),
             namespaces: namespaces.iter().map(|name| (*name).to_owned()).collect(),
             cluster: self.cluster.clone(),
+            always_waits,
         }
     }
 
@@ -205,6 +289,11 @@ impl Plugin {
         let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
         Ok(utimensat(CWD, &self.socket, &Timestamps { last_access: now, last_modification: now }, AtFlags::empty())?)
     }
+}
+
+/// Returns the text of a response about a pod.
+fn pod_state(runs: bool) -> String {
+    if runs { String::new() } else { ENDED.to_owned() }
 }
 
 /// Opens the network namespace of a pod: that of a process whose cgroup has its UID. With systemd, the UID has underscores.

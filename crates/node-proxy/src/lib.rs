@@ -1,10 +1,10 @@
 //! Node proxy: connects all pods of a Kubernetes node with the service mesh, without a container in any pod.
 //!
 //! A pod's new TCP connections are redirected to this proxy, which sends those to other pods of the mesh through mutual TLS and
-//! leaves all others unchanged. It uses sockets in the network namespace of the pod, so that connections keep the pod's address.
+//! all others without it. It uses sockets in the network namespace of the pod, so that connections keep the pod's address.
 //! A separate program with privileges, the `helper`, creates these sockets and the redirection (`netfilter`) and reads nothing
 //! from the network. `pods` is what the catalog says about the pods, `serving` decides which are served, `pod` serves one of
-//! them. With the network `plugin`, a pod starts when it is served.
+//! them. With the network `plugin`, a pod starts when it is served. `unserved` keeps pods without a proxy closed.
 
 pub mod helper;
 pub mod limits;
@@ -15,6 +15,7 @@ mod pods;
 mod removal;
 mod serving;
 mod sockets;
+mod unserved;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -34,6 +35,7 @@ use limits::OUTSIDE_INTERVAL;
 use pods::{FILTER, Pods};
 use serving::Serving;
 use sockets::Sockets;
+use unserved::Unserved;
 
 /// State that all pods share.
 struct NodeProxy {
@@ -45,6 +47,7 @@ struct NodeProxy {
     identities: Mutex<BTreeMap<String, Arc<Identity>>>,
     /// UIDs of the pods that are served.
     joined: watch::Sender<BTreeSet<String>>,
+    unserved: Unserved,
     metrics: Arc<Metrics>,
     connections: TaskTracker,
 }
@@ -91,6 +94,7 @@ pub async fn run(client: Client, node: &str, helper: &Path, metrics: Arc<Metrics
         pods: RwLock::default(),
         identities: Mutex::default(),
         joined: watch::Sender::default(),
+        unserved: Unserved::default(),
         metrics,
         connections: TaskTracker::new(),
     });
@@ -109,8 +113,11 @@ pub async fn run(client: Client, node: &str, helper: &Path, metrics: Arc<Metrics
         serving.update();
     });
     let plugin = plugin::requests::serve(&shared.sockets, &serving, namespaces);
-    stop.run_until_cancelled(async { tokio::join!(changes, plugin, count_outside(&shared)) }).await;
-    tokio::join!(remove_plugin(&shared.sockets), end(&shared, &serving, grace));
+    stop.run_until_cancelled(async {
+        tokio::join!(changes, plugin, count_outside(&shared), unserved::follow(&shared))
+    })
+    .await;
+    tokio::join!(clean_up(&shared, &serving), end(&shared, &serving, grace));
 }
 
 /// Keeps the number of connections from outside of the mesh current.
@@ -129,13 +136,17 @@ async fn count_outside(node: &NodeProxy) {
     }
 }
 
-/// Removes the network plugin if the mesh is removed.
-async fn remove_plugin(sockets: &Sockets) {
-    if removal::is_removed().await
-        && let Err(error) = sockets.uninstall().await
-    {
+/// Removes the network plugin and opens the pods if the mesh is removed.
+async fn clean_up(node: &NodeProxy, serving: &Serving) {
+    if !removal::is_removed().await {
+        return;
+    }
+    tracing::info!(target: "agent::proxy", "the mesh is removed");
+    if let Err(error) = node.sockets.uninstall().await {
         tracing::warn!(target: "agent::proxy", %error, "cannot remove the network plugin");
     }
+    serving.end().await;
+    unserved::release_all(node).await;
 }
 
 /// Stops serving pods, and lets open connections end within `grace`.

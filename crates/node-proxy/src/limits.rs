@@ -5,6 +5,9 @@ use std::time::Duration;
 /// Port in a pod to which its outgoing connections are redirected.
 pub const OUTBOUND_PORT: u16 = 15_001;
 
+/// Ports of the agents for HTTP and gRPC, which pods with Envoy can always connect to.
+pub const AGENT_PORTS: [u16; 2] = [8500, 8502];
+
 /// Mark of the proxy's own sockets, which are not redirected. `CONC` in ASCII.
 pub const MARK: u32 = 0x434f_4e43;
 
@@ -36,6 +39,7 @@ pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
 pub const PLUGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time without a proxy after which pods start without the mesh: it may be removed, or never come back. They join when a proxy runs.
+/// It does not apply if plain connections are refused.
 pub const PROXY_ABSENCE_MAX: Duration = Duration::from_secs(300);
 
 /// Delay before the network plugin retries a request to the proxy.
@@ -49,3 +53,12 @@ pub const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval for counting callers from outside of the mesh.
 pub const OUTSIDE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Interval for checking whether pods that are not served can accept plain connections again.
+pub const RELEASE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Interval for checking whether such a pod has ended.
+pub const ENDED_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Time for which the cluster's DNS may still resolve a deleted Service.
+pub const DNS_CACHE_MAX: Duration = Duration::from_secs(32);

@@ -10,6 +10,8 @@
 //!         meta mark 0x434f4e43 return
 //!         meta mark 0x434f4e43 redirect to :15001
 //!         oifname "lo" return
+//!         # Only with Envoy, whose own connections use mutual TLS.
+//!         tcp dport { 15008, 20000 } return
 //!         tcp flags & (fin | syn | rst | ack) == syn redirect to :15001
 //!     }
 //!     set outside {
@@ -18,12 +20,26 @@
 //!     chain input {
 //!         type filter hook input priority filter;
 //!         iifname "lo" return
-//!         ip saddr 10.244.1.1 return
+//!         # For each address of the node and each port of a probe.
+//!         ip saddr 10.244.1.1 tcp dport 8080 ip ttl 63-64 return
+//!         # Also for Envoy's port, and for those that accept plain connections.
 //!         tcp dport 15008 return
 //!         tcp flags & (fin | syn | rst | ack) == syn update @outside { ip saddr counter }
 //!         # Only if plain connections are refused.
 //!         tcp flags & (fin | syn | rst | ack) == syn reject with tcp reset
 //!     }
+//! }
+//! ```
+//!
+//! A table for IPv6 refuses the same connections. The address of the node does not identify the kubelet, because kube-proxy gives
+//! it to connections that it forwards. A rule in the network namespace of the node therefore reserves the node's default time to
+//! live (TTL), and one less for network plugins that count a hop, for root processes of the node:
+//!
+//! ```text
+//! chain postrouting {
+//!     type filter hook postrouting priority filter;
+//!     meta skuid 0 return
+//!     tcp flags & (fin | syn | rst | ack) == syn ip ttl 63-65 ip ttl set 62
 //! }
 //! ```
 //!
@@ -33,7 +49,6 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 
-use model::mesh_pod;
 use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket};
 
 use crate::limits::{MARK, OUTBOUND_PORT};
@@ -41,6 +56,7 @@ use crate::limits::{MARK, OUTBOUND_PORT};
 const TABLE: &str = "concord-mesh";
 const OUTPUT: &str = "output";
 const INPUT: &str = "input";
+const POSTROUTING: &str = "postrouting";
 
 const HEADER_BYTES: usize = 16;
 /// `NFNL_SUBSYS_NFTABLES`.
@@ -50,6 +66,8 @@ const BATCH_END: u16 = 0x11;
 const ERROR: u16 = 2;
 /// Family of messages about IPv4.
 const IPV4: u8 = 2;
+/// Family of messages about IPv6.
+const IPV6: u8 = 10;
 const REQUEST: u16 = 0x1;
 const ACKNOWLEDGE: u16 = 0x4;
 const CREATE: u16 = 0x400;
@@ -63,7 +81,9 @@ const DONE: u16 = 3;
 const KIND_MASK: u16 = 0x3fff;
 
 const NEW_TABLE: u16 = 0;
+const DELETE_TABLE: u16 = 2;
 const NEW_CHAIN: u16 = 3;
+const GET_CHAIN: u16 = 4;
 const NEW_RULE: u16 = 6;
 const DELETE_RULE: u16 = 8;
 const NEW_SET: u16 = 9;
@@ -81,6 +101,8 @@ const IPV4_ADDRESS: u32 = 7;
 const HOOK_INPUT: u32 = 1;
 /// Hook for packets of local processes.
 const HOOK_OUTPUT: u32 = 3;
+/// Hook for all packets that leave.
+const HOOK_POSTROUTING: u32 = 4;
 /// Priority of destination translation.
 const PRIORITY_DSTNAT: u32 = -100_i32 as u32;
 /// Priority of filters.
@@ -91,12 +113,20 @@ const VERDICT_RETURN: u32 = -5_i32 as u32;
 const META_MARK: u32 = 3;
 const META_INPUT_NAME: u32 = 6;
 const META_OUTPUT_NAME: u32 = 7;
+const META_USER: u32 = 10;
 const META_PROTOCOL: u32 = 16;
 const TCP: u8 = 6;
 const NETWORK_HEADER: u32 = 1;
 const TRANSPORT_HEADER: u32 = 2;
 /// Position and length of the source address in an IPv4 header.
 const SOURCE_ADDRESS: (u32, u32) = (12, 4);
+/// Position and length of the time to live in an IPv4 header.
+const TTL: (u32, u32) = (8, 1);
+/// Position of the checksum in an IPv4 header.
+const CHECKSUM: u32 = 10;
+const EQUAL: u32 = 0;
+const AT_MOST: u32 = 3;
+const AT_LEAST: u32 = 5;
 /// Position and length of the destination port in a TCP header.
 const TCP_PORT: (u32, u32) = (2, 2);
 /// Position and length of the flags in a TCP header.
@@ -106,28 +136,91 @@ const SYN: u8 = 0b10;
 /// Length of an interface name in the kernel.
 const INTERFACE_NAME_BYTES: usize = 16;
 
-/// Redirects new connections in the namespace of this thread. Replaces earlier rules.
-pub(crate) fn redirect() -> io::Result<()> {
-    send(&redirection())
+/// Rules for connections to a pod from outside of the mesh.
+pub(crate) struct Inbound<'a> {
+    /// Ports that accept all callers.
+    pub open_ports: &'a [u16],
+    /// Addresses with which the node calls the pod.
+    pub node: &'a [Ipv4Addr],
+    /// Ports that the node may call; `None` for all.
+    pub probe_ports: Option<&'a [u16]>,
+    /// Time to live that [`reserve_ttl`] has reserved, if other connections are refused. Otherwise they are only counted.
+    pub refuses_without_ttl: Option<u8>,
 }
 
-/// Like [`redirect`], but also counts or refuses inbound connections that bypass the port of the proxy. Connections
-/// from `trusted` addresses are accepted.
-pub(crate) fn redirect_and_count(trusted: &[Ipv4Addr], refuse: bool) -> io::Result<()> {
-    let mut messages = redirection();
-    messages.push(message(NEW_SET, CREATE, &callers_from_outside()));
-    let accept = |condition: &[Vec<u8>]| rule(INPUT, &[condition, &[verdict(VERDICT_RETURN)]].concat());
-    messages.push(accept(&[load_meta(META_INPUT_NAME), equals(&interface("lo"))]));
+/// Redirects new connections in the namespace of this thread, except those to the `direct` ports. Replaces earlier rules.
+pub(crate) fn redirect(direct: &[u16]) -> io::Result<()> {
+    let mut messages = without_redirection();
+    messages.push(accept(OUTPUT, &[load_meta(META_OUTPUT_NAME), equals(&interface("lo"))]));
+    messages.extend(direct.iter().map(|port| accept(OUTPUT, &[is_to_port(*port)])));
+    let redirect = [load_value(&OUTBOUND_PORT.to_be_bytes()), redirect_to_register()];
+    messages.push(rule(OUTPUT, &[&is_new_connection()[..], &redirect].concat()));
+    send(&messages)
+}
+
+/// Counts or refuses connections from outside of the mesh in the namespace of this thread. Replaces earlier rules.
+pub(crate) fn filter(inbound: &Inbound<'_>) -> io::Result<()> {
+    let mut exceptions = empty_chain(INPUT, HOOK_INPUT);
+    exceptions.push(accept(INPUT, &[load_meta(META_INPUT_NAME), equals(&interface("lo"))]));
+    exceptions.extend(inbound.open_ports.iter().map(|port| accept(INPUT, &[is_to_port(*port)])));
+    let mut messages = exceptions.clone();
     let load_source = load_header(NETWORK_HEADER, SOURCE_ADDRESS);
-    messages.extend(trusted.iter().map(|address| accept(&[load_source.clone(), equals(&address.octets())])));
-    let is_tcp = [load_meta(META_PROTOCOL), equals(&[TCP])].concat();
-    let load_port = load_header(TRANSPORT_HEADER, TCP_PORT);
-    messages.push(accept(&[is_tcp, load_port, equals(&mesh_pod::PORT.to_be_bytes())]));
+    let has_ttl = inbound.refuses_without_ttl.map(|ttl| has_ttl(ttl.saturating_sub(1), ttl)).unwrap_or_default();
+    let ports =
+        inbound.probe_ports.map_or_else(|| vec![Vec::new()], |ports| ports.iter().copied().map(is_to_port).collect());
+    for (address, port) in inbound.node.iter().flat_map(|address| ports.iter().map(move |port| (address, port))) {
+        messages.push(accept(INPUT, &[load_source.clone(), equals(&address.octets()), port.clone(), has_ttl.clone()]));
+    }
+    messages.push(message(NEW_SET, CREATE, &callers_from_outside()));
     messages.push(rule(INPUT, &[&is_new_connection()[..], &[load_source, count_register()]].concat()));
-    if refuse {
-        messages.push(rule(INPUT, &[&is_new_connection()[..], &[reject_with_reset()]].concat()));
+    if inbound.refuses_without_ttl.is_none() {
+        accept_ipv6();
+        return send(&messages);
+    }
+    let refusal = rule(INPUT, &[&is_new_connection()[..], &[reject_with_reset()]].concat());
+    messages.push(refusal.clone());
+    // Pods without an IPv6 address from Kubernetes still have a link-local one.
+    if std::fs::exists("/proc/thread-self/net/if_inet6")? {
+        messages.extend(exceptions.into_iter().chain([refusal]).map(for_ipv6));
     }
     send(&messages)
+}
+
+/// Accepts all connections in the namespace of this thread again.
+pub(crate) fn accept_all() -> io::Result<()> {
+    accept_ipv6();
+    send(&empty_chain(INPUT, HOOK_INPUT))
+}
+
+fn accept_ipv6() {
+    // The table only exists where connections were refused.
+    let _ = send(&[for_ipv6(message(DELETE_TABLE, 0, &text(1, TABLE)))]);
+}
+
+/// Reserves a time to live for connections of root processes, in the namespace of this thread, which is that of the node.
+pub(crate) fn reserve_ttl(ttl: u8) -> io::Result<()> {
+    let mut messages = empty_chain(POSTROUTING, HOOK_POSTROUTING);
+    // Forwarded packets have no socket in this namespace.
+    messages.push(accept(POSTROUTING, &[load_meta(META_USER), equals(&0_u32.to_ne_bytes())]));
+    let lower = [has_ttl(ttl.saturating_sub(1), ttl.saturating_add(1)), set_ttl(ttl.saturating_sub(2))];
+    messages.push(rule(POSTROUTING, &[&is_new_connection()[..], &lower].concat()));
+    send(&messages)
+}
+
+/// Returns whether the namespace of this thread has the chain of [`reserve_ttl`].
+pub(crate) fn reserves_ttl() -> io::Result<bool> {
+    let socket = open()?;
+    let names = [text(1, TABLE), text(3, POSTROUTING)].concat();
+    let request = packet(NFTABLES << 8 | GET_CHAIN, REQUEST, 0, IPV4, 0, &names);
+    sendto(socket.as_raw_fd(), &request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
+    let mut buffer = vec![0; 8192];
+    let count = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
+    Ok(check(&buffer[..count]).is_ok())
+}
+
+/// Removes the rules of [`reserve_ttl`] from the namespace of this thread, if it has them.
+pub(crate) fn release_ttl() -> io::Result<()> {
+    send(&[message(NEW_TABLE, CREATE, &text(1, TABLE)), message(DELETE_TABLE, 0, &text(1, TABLE))])
 }
 
 /// Returns the callers from outside of the mesh in the namespace of this thread, with their new connections in the last hour.
@@ -150,14 +243,27 @@ pub(crate) fn outside() -> io::Result<Vec<(Ipv4Addr, u64)>> {
     }
 }
 
-fn redirection() -> Vec<Vec<u8>> {
-    let mut messages = without_redirection();
-    let redirect = [load_value(&OUTBOUND_PORT.to_be_bytes()), redirect_to_register()];
-    messages.extend([
-        rule(OUTPUT, &[load_meta(META_OUTPUT_NAME), equals(&interface("lo")), verdict(VERDICT_RETURN)]),
-        rule(OUTPUT, &[&is_new_connection()[..], &redirect].concat()),
-    ]);
-    messages
+/// Returns the messages that leave a filter chain without rules.
+fn empty_chain(name: &str, hook: u32) -> Vec<Vec<u8>> {
+    vec![
+        message(NEW_TABLE, CREATE, &text(1, TABLE)),
+        message(NEW_CHAIN, CREATE, &chain(name, "filter", hook, PRIORITY_FILTER)),
+        message(DELETE_RULE, 0, &[text(1, TABLE), text(2, name)].concat()),
+    ]
+}
+
+/// Returns a rule that ends a chain for packets that match.
+fn accept(chain: &str, condition: &[Vec<u8>]) -> Vec<u8> {
+    rule(chain, &[condition, &[verdict(VERDICT_RETURN)]].concat())
+}
+
+fn is_to_port(port: u16) -> Vec<u8> {
+    [load_meta(META_PROTOCOL), equals(&[TCP]), load_header(TRANSPORT_HEADER, TCP_PORT), equals(&port.to_be_bytes())]
+        .concat()
+}
+
+fn has_ttl(min: u8, max: u8) -> Vec<u8> {
+    [load_header(NETWORK_HEADER, TTL), compare(AT_LEAST, &[min]), compare(AT_MOST, &[max])].concat()
 }
 
 /// Matches the first packet of a TCP connection.
@@ -166,8 +272,8 @@ fn is_new_connection() -> [Vec<u8>; 5] {
     [load_meta(META_PROTOCOL), equals(&[TCP]), load_flags, mask(FIN_SYN_RST_ACK), equals(&[SYN])]
 }
 
-/// Redirects and refuses no more connections in the namespace of this thread. Those that are open continue.
-pub(crate) fn remove() -> io::Result<()> {
+/// Redirects no more connections in the namespace of this thread. Those that are open continue.
+pub(crate) fn stop_redirecting() -> io::Result<()> {
     send(&without_redirection())
 }
 
@@ -177,9 +283,7 @@ fn without_redirection() -> Vec<Vec<u8>> {
     vec![
         message(NEW_TABLE, CREATE, &text(1, TABLE)),
         message(NEW_CHAIN, CREATE, &chain(OUTPUT, "nat", HOOK_OUTPUT, PRIORITY_DSTNAT)),
-        message(NEW_CHAIN, CREATE, &chain(INPUT, "filter", HOOK_INPUT, PRIORITY_FILTER)),
         message(DELETE_RULE, 0, &[text(1, TABLE), text(2, OUTPUT)].concat()),
-        message(DELETE_RULE, 0, &[text(1, TABLE), text(2, INPUT)].concat()),
         rule(OUTPUT, &[load_meta(META_MARK), equals(&MARK.to_ne_bytes()), verdict(VERDICT_RETURN)]),
         rule(
             OUTPUT,
@@ -289,6 +393,12 @@ fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
     packet(NFTABLES << 8 | kind, REQUEST | ACKNOWLEDGE | flags, 0, IPV4, 0, body)
 }
 
+/// Returns a message for IPv6 instead of IPv4. The family follows the header.
+fn for_ipv6(mut message: Vec<u8>) -> Vec<u8> {
+    message[HEADER_BYTES] = IPV6;
+    message
+}
+
 /// Encodes an attribute, padded to four bytes.
 fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
     let mut attribute = Vec::with_capacity(4 + value.len().next_multiple_of(4));
@@ -356,7 +466,18 @@ fn mask(bits: u8) -> Vec<u8> {
 }
 
 fn equals(value: &[u8]) -> Vec<u8> {
-    expression("cmp", &[number(1, REGISTER), number(2, 0), nested(3, &[attribute(1, value)])].concat())
+    compare(EQUAL, value)
+}
+
+fn compare(operation: u32, value: &[u8]) -> Vec<u8> {
+    expression("cmp", &[number(1, REGISTER), number(2, operation), nested(3, &[attribute(1, value)])].concat())
+}
+
+/// Sets the time to live of a TCP packet. The protocol is written with it, because the checksum covers pairs of bytes.
+fn set_ttl(ttl: u8) -> Vec<u8> {
+    const INTERNET_CHECKSUM: u32 = 1;
+    let fields = [(5, REGISTER), (2, NETWORK_HEADER), (3, TTL.0), (4, 2), (6, INTERNET_CHECKSUM), (7, CHECKSUM)];
+    [load_value(&[ttl, TCP]), expression("payload", &fields.map(|(kind, value)| number(kind, value)).concat())].concat()
 }
 
 fn load_value(value: &[u8]) -> Vec<u8> {

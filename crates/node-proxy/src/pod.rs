@@ -1,7 +1,7 @@
 //! Serves one pod: its outgoing connections, and those of other proxies to it.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{SocketAddr, SocketAddrV4};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use proxy::follow::pause;
@@ -14,8 +14,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::NodeProxy;
-use crate::limits::{CONNECT_TIMEOUT, FAILURES_LOGGED, INBOUND_LINGER, OUTBOUND_PORT};
-use crate::pods::{Pod, port_of};
+use crate::limits::{AGENT_PORTS, CONNECT_TIMEOUT, FAILURES_LOGGED, INBOUND_LINGER, OUTBOUND_PORT};
+use crate::pods::{Pod, Ports, port_of};
 
 /// Serves a pod until `stop` is cancelled, then removes its redirection. Open connections continue. `joining` is dropped when the pod
 /// is served or was tried once, and `left` when the redirection is removed.
@@ -27,12 +27,14 @@ pub(crate) async fn serve(
     stop: CancellationToken,
     left: DropGuard,
 ) {
-    let Some(listeners) = stop.run_until_cancelled(join(&node, &uid, joining)).await else {
+    let Pod { service, namespace, ports, .. } = pod.read().unwrap_or_else(PoisonError::into_inner).clone();
+    let Some(listeners) = stop.run_until_cancelled(join(&node, &uid, &ports, joining)).await else {
         // The helper may know the network namespace, which may exist no longer.
         let _ = node.sockets.leave(&uid).await;
+        node.unserved.insert(&uid, &namespace);
         return;
     };
-    let service = pod.read().unwrap_or_else(PoisonError::into_inner).service.clone();
+    node.unserved.remove(&uid);
     tracing::info!(target: "agent::proxy", service, pod = uid, "a pod joined the mesh");
     node.joined.send_if_modified(|joined| joined.insert(uid.clone()));
     let identity = node.identity(&service);
@@ -56,6 +58,7 @@ pub(crate) async fn serve(
             tracing::info!(target: "agent::proxy", pod = served.uid, %error, "cannot remove the redirection of a pod");
         }
         served.node.joined.send_if_modified(|joined| joined.remove(&served.uid));
+        served.node.unserved.insert(&served.uid, &namespace);
         end_outgoing.cancel();
         drop(left);
         // Other nodes may not know yet that the pod has left the mesh.
@@ -71,10 +74,10 @@ pub(crate) async fn serve(
 }
 
 /// Redirects the connections of a pod. Retries until the pod runs.
-async fn join(node: &NodeProxy, uid: &str, mut joining: Option<mpsc::Sender<()>>) -> [TcpListener; 2] {
+async fn join(node: &NodeProxy, uid: &str, ports: &Ports, mut joining: Option<mpsc::Sender<()>>) -> [TcpListener; 2] {
     let mut failures = 0;
     loop {
-        match node.sockets.join(uid).await {
+        match node.sockets.join(uid, ports.clone()).await {
             Ok(listeners) => return listeners,
             Err(error) if failures > FAILURES_LOGGED => {
                 tracing::warn!(target: "agent::proxy", pod = uid, %error, "a pod cannot join the mesh, will retry");
@@ -101,10 +104,14 @@ impl PodProxy {
         Monitor::new(&self.node.metrics, &AccessLog::default(), &self.service, purpose)
     }
 
-    /// Returns the current address of the pod and the port of its service.
-    fn address(&self) -> (Option<Ipv4Addr>, u16) {
+    /// Returns the address in the pod that a caller asks for with a server name.
+    fn target(&self, server_name: &str) -> Result<SocketAddrV4, &'static str> {
         let pod = self.pod.read().unwrap_or_else(PoisonError::into_inner);
-        (pod.address, pod.port)
+        let port = port_of(server_name).unwrap_or(pod.port);
+        if pod.is_envoys(port) {
+            return Err("calls to this port must go through Envoy");
+        }
+        Ok(SocketAddrV4::new(pod.address.ok_or("the address of the pod is not known yet")?, port))
     }
 
     async fn connect(&self, address: SocketAddrV4) -> io::Result<TcpStream> {
@@ -119,7 +126,7 @@ impl PodProxy {
         let original = SockRef::from(&stream).original_dst_v4().ok().and_then(|address| address.as_socket_ipv4());
         // Without a redirection, a process in the pod has connected directly to the proxy.
         let Some(destination) = original.filter(|original| original.port() != OUTBOUND_PORT) else { return };
-        let handled = match self.node.pods().find(destination) {
+        let handled = match self.node.pods().find(&self.uid, destination) {
             Some(instances) => self.call(stream, address, instances).await,
             None => self.pass(stream, destination).await.map_err(|error| error.to_string()),
         };
@@ -147,9 +154,13 @@ impl PodProxy {
         outbound::handle(&self.identity, &monitor, (stream, address), &candidates, dial, |_: &str| {}).await
     }
 
-    /// Connects to a destination outside of the mesh, unchanged.
+    /// Connects to a destination outside of the mesh, without TLS.
     async fn pass(&self, mut stream: TcpStream, destination: SocketAddrV4) -> io::Result<()> {
-        self.identity.protections().check_outside().await.map_err(io::Error::other)?;
+        let has_envoy = self.pod.read().unwrap_or_else(PoisonError::into_inner).ports.envoy.is_some();
+        // Envoy gets its configuration from an agent, which is outside of the mesh.
+        if !(has_envoy && AGENT_PORTS.contains(&destination.port())) {
+            self.identity.protections().check_outside().await.map_err(io::Error::other)?;
+        }
         let mut connected = self.connect(destination).await?;
         stream.set_nodelay(true)?;
         connected.set_nodelay(true)?;
@@ -163,9 +174,7 @@ impl PodProxy {
         let monitor = self.monitor(Purpose::Public);
         let served = Arc::clone(self);
         let connect = |server_name: String| async move {
-            let (address, port) = served.address();
-            let address = address.ok_or("the address of the pod is not known yet")?;
-            let target = SocketAddrV4::new(address, port_of(&server_name).unwrap_or(port));
+            let target = served.target(&server_name)?;
             let connected = served.connect(target).await;
             let connected = connected.map_err(|error| format!("cannot connect to the pod at {target}: {error}"))?;
             connected.set_nodelay(true).map_err(|error| error.to_string())?;

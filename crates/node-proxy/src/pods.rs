@@ -1,29 +1,44 @@
 //! The pods of the mesh, as the operator has registered them in the catalog. Pure.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use model::{CheckServiceNode, Json, Status, VIRTUAL_ADDRESS_TAG, mesh_pod};
 use proxy::{Instance, join};
-use serde::Deserialize as _;
+use serde::{Deserialize, Serialize};
 
-/// Filter expression for the registrations of pods, and for the one that names the namespaces.
+/// Filter expression for the registrations of pods, and for those that name the namespaces.
 pub(crate) const FILTER: &str = "(Service.Kind == \"connect-proxy\" and \"concord-pod-uid\" in Service.Meta) \
-                                 or Service.Service == \"kubernetes-mesh\"";
+                                 or Service.Service == \"kubernetes-mesh\" \
+                                 or Service.Service == \"kubernetes-mesh-members\"";
+
+/// Ports of a pod that plain connections can reach.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
+pub(crate) struct Ports {
+    /// Ports that the kubelet calls; `None` if an older operator does not name them.
+    pub probes: Option<Vec<u16>>,
+    /// Ports that accept all callers.
+    pub plaintext: Vec<u16>,
+    /// Port of Envoy for other proxies, if it runs in the pod.
+    pub envoy: Option<u16>,
+}
 
 /// A pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pod {
-    /// Kubernetes node whose proxy serves it; empty for a pod with Envoy.
+    /// Kubernetes node whose proxy serves it; empty for a pod with Envoy that an older operator has registered.
     pub node: String,
+    /// Kubernetes namespace.
+    pub namespace: String,
+    /// Ports that plain connections can reach.
+    pub ports: Ports,
     /// Address of the pod; none while it starts.
     pub address: Option<Ipv4Addr>,
     /// Service that it represents.
     pub service: String,
     /// Port of the service; 0 for none.
     pub port: u16,
-    /// Port for connections of other proxies.
-    mesh_port: i64,
     /// Kubernetes considers it ready.
     is_ready: bool,
     datacenter: String,
@@ -33,22 +48,38 @@ impl Pod {
     /// Returns whether the proxy can continue to serve the pod after this change. A pod with another address has another network
     /// namespace.
     pub(crate) fn continues_as(&self, next: &Self) -> bool {
-        self.service == next.service && (self.address.is_none() || self.address == next.address)
+        self.service == next.service
+            && self.ports == next.ports
+            && (self.address.is_none() || self.address == next.address)
     }
 
-    /// Returns whether the proxy of the pod connects callers to a port. Envoy does so only for the port of the service.
-    fn accepts(&self, port: u16) -> bool {
-        !self.node.is_empty() || self.port == port
+    /// Returns whether Envoy handles the calls to a port. It does so only for the port of the service.
+    pub(crate) fn is_envoys(&self, port: u16) -> bool {
+        self.ports.envoy.is_some() && self.port == port
     }
 
+    /// Returns the proxy for a port of the pod, if it has one.
     fn instance(&self, port: u16) -> Option<Instance> {
         let (service, datacenter) = (&self.service, &self.datacenter);
+        let node_proxy = (!self.node.is_empty()).then_some(mesh_pod::PORT);
+        let proxy = if self.is_envoys(port) { self.ports.envoy } else { node_proxy };
         Some(Instance {
-            address: join(&self.address?.to_string(), self.mesh_port),
+            address: join(&self.address?.to_string(), proxy?.into()),
             service: service.clone(),
             server_name: format!("port-{port}.{service}.default.{datacenter}.internal"),
         })
     }
+}
+
+/// Way from the address of a Kubernetes Service to a pod.
+#[derive(Clone, Copy, Debug)]
+struct Route {
+    /// Port of the pod.
+    port: u16,
+    /// All connections of a caller go to the same pod.
+    is_sticky: bool,
+    /// Only callers on the same node use it.
+    is_local: bool,
 }
 
 /// Reads the port that a server name asks for: `port-8080.web.default.dc1.internal...`.
@@ -61,12 +92,14 @@ pub(crate) fn port_of(server_name: &str) -> Option<u16> {
 pub(crate) struct Pods {
     /// By UID.
     pub all: BTreeMap<String, Pod>,
-    /// Namespaces that take part in the mesh.
+    /// Namespaces whose pods wait for the network plugin.
     pub namespaces: BTreeSet<String>,
+    /// Tags of [`mesh_pod::MEMBERS`], if the catalog has it.
+    members: Option<BTreeSet<String>>,
     /// UIDs by the address of the pod.
     addresses: HashMap<Ipv4Addr, String>,
-    /// UIDs and ports of the pods behind each address of a Kubernetes Service.
-    services: HashMap<SocketAddrV4, Vec<(String, u16)>>,
+    /// UIDs of the pods behind each address of a Kubernetes Service.
+    services: HashMap<SocketAddrV4, Vec<(String, Route)>>,
     /// UIDs of the pods behind each virtual address of a service in Consul, `NAME.virtual.consul`.
     virtual_addresses: HashMap<Ipv4Addr, Vec<String>>,
 }
@@ -81,6 +114,10 @@ impl Pods {
                 pods.namespaces.extend(row.service.tags.iter().cloned());
                 continue;
             }
+            if *row.service.service == *mesh_pod::MEMBERS {
+                pods.members.get_or_insert_default().extend(row.service.tags.iter().cloned());
+                continue;
+            }
             let Some((uid, pod, services)) = read_row(&row) else { continue };
             if let Some(address) = pod.address {
                 pods.addresses.insert(address, uid.clone());
@@ -89,60 +126,82 @@ impl Pods {
             if let Some(address) = tagged.and_then(|tagged| tagged.address.parse().ok()) {
                 pods.virtual_addresses.entry(address).or_default().push(uid.clone());
             }
-            for (address, port) in services {
-                pods.services.entry(address).or_default().push((uid.clone(), port));
+            for (address, route) in services {
+                pods.services.entry(address).or_default().push((uid.clone(), route));
             }
             pods.all.insert(uid, pod);
         }
         pods
     }
 
-    /// Returns the instances that a connection to an address leads to; `None` if it does not lead into the mesh. Without a ready
-    /// pod, those that are not ready are returned.
-    pub(crate) fn find(&self, destination: SocketAddrV4) -> Option<Vec<Instance>> {
-        if let Some(behind) = self.services.get(&destination) {
-            return self.choose(behind.iter().map(|(uid, port)| (uid, Some(*port))));
-        }
-        if let Some(behind) = self.virtual_addresses.get(destination.ip()) {
-            return self.choose(behind.iter().map(|uid| (uid, None)));
-        }
-        let uid = self.addresses.get(destination.ip())?;
-        self.choose([(uid, Some(destination.port()))].into_iter())
+    /// Returns whether the catalog says that a pod is outside of the mesh. A missing registration does not.
+    pub(crate) fn excludes(&self, uid: &str, namespace: &str) -> bool {
+        self.members.as_ref().is_some_and(|members| {
+            members.contains(&format!("{}{uid}", mesh_pod::EXCLUDED))
+                || !namespace.is_empty() && !members.contains(namespace)
+        })
     }
 
-    /// Returns the instances of pods with ports; `None` if no proxy connects to them. Without a port, it is that of the service.
-    fn choose<'a>(&self, behind: impl Iterator<Item = (&'a String, Option<u16>)>) -> Option<Vec<Instance>> {
-        let pods = behind.filter_map(|(uid, port)| {
-            let pod = self.all.get(uid)?;
-            let port = port.unwrap_or(pod.port);
-            Some((pod.is_ready, pod.instance(port).filter(|_| pod.accepts(port))?))
+    /// Returns the instances that a pod's connection to an address leads to; `None` if it does not lead into the mesh.
+    pub(crate) fn find(&self, caller: &str, destination: SocketAddrV4) -> Option<Vec<Instance>> {
+        if let Some(behind) = self.services.get(&destination) {
+            return self.choose(caller, behind);
+        }
+        if let Some(behind) = self.virtual_addresses.get(destination.ip()) {
+            let ready = behind.iter().filter_map(|uid| self.all.get(uid)).filter(|pod| pod.is_ready);
+            return Some(ready.filter_map(|pod| pod.instance(pod.port)).collect());
+        }
+        let pod = self.all.get(self.addresses.get(destination.ip())?)?;
+        pod.instance(destination.port()).map(|instance| vec![instance])
+    }
+
+    /// Returns the instances behind a Kubernetes Service for a caller; `None` if kube-proxy must handle the connection.
+    fn choose(&self, caller: &str, behind: &[(String, Route)]) -> Option<Vec<Instance>> {
+        let node = self.all.get(caller).map(|pod| &pod.node);
+        let usable = behind.iter().filter_map(|(uid, route)| {
+            let pod = self.all.get(uid).filter(|pod| !route.is_local || Some(&pod.node) == node)?;
+            Some((uid, pod.instance(route.port)?))
         });
-        let (ready, others): (Vec<_>, Vec<_>) = pods.partition(|(is_ready, _)| *is_ready);
-        let chosen = if ready.is_empty() { others } else { ready };
-        let chosen: Vec<Instance> = chosen.into_iter().map(|(_, instance)| instance).collect();
+        let chosen: Vec<Instance> = if behind.iter().any(|(_, route)| route.is_sticky) {
+            // The choice only changes when that pod leaves, or when one with a higher rank appears.
+            let rank = |uid: &String| BuildHasherDefault::<DefaultHasher>::default().hash_one((caller, uid));
+            usable.max_by_key(|(uid, _)| rank(uid)).map(|(_, instance)| instance).into_iter().collect()
+        } else {
+            usable.map(|(_, instance)| instance).collect()
+        };
         (!chosen.is_empty()).then_some(chosen)
     }
 }
 
-type Services = Vec<(SocketAddrV4, u16)>;
+type Services = Vec<(SocketAddrV4, Route)>;
 
 fn read_row(row: &CheckServiceNode) -> Option<(String, Pod, Services)> {
     let service = &row.service;
-    let meta = |name: &str| service.meta.as_ref()?.get(name).cloned();
+    let all = service.meta.as_ref()?;
+    let meta = |name: &str| all.get(name).cloned();
+    let ports = |name: &str| Some(all.get(name)?.split(',').filter_map(|port| port.parse().ok()).collect());
     let passing = |check: &std::sync::Arc<model::HealthCheck>| check.status == Status::Passing.as_str();
     let pod = Pod {
-        node: meta(mesh_pod::KUBERNETES_NODE).unwrap_or_default(),
+        node: meta(mesh_pod::KUBERNETES_NODE).or_else(|| meta(mesh_pod::ENVOY_NODE)).unwrap_or_default(),
+        namespace: meta(mesh_pod::NAMESPACE).unwrap_or_default(),
+        ports: Ports {
+            probes: ports(mesh_pod::PROBE_PORTS),
+            plaintext: ports(mesh_pod::PLAINTEXT_PORTS).unwrap_or_default(),
+            envoy: service.port.try_into().ok().filter(|_| !all.contains_key(mesh_pod::KUBERNETES_NODE)),
+        },
         address: service.address.parse().ok(),
         service: service.mesh_destination()?.to_string(),
         port: service.proxy["LocalServicePort"].as_u64().and_then(|port| port.try_into().ok()).unwrap_or_default(),
-        mesh_port: service.port,
         is_ready: row.checks.iter().all(passing),
         datacenter: row.node.datacenter.clone(),
     };
-    let services = meta(mesh_pod::SERVICE_ADDRESSES).unwrap_or_default();
-    let services = services.split(',').filter_map(|text| {
-        let (address, port) = text.split_once('=')?;
-        Some((address.parse().ok()?, port.parse().ok()?))
+    let lists = all.iter().filter(|(key, _)| key.starts_with(mesh_pod::SERVICE_ADDRESSES));
+    let services = lists.flat_map(|(_, list)| list.split(',')).filter_map(|text| {
+        let (address, target) = text.split_once('=')?;
+        let port = target.split('/').next()?.parse().ok()?;
+        let route =
+            Route { port, is_sticky: target.contains(mesh_pod::STICKY), is_local: target.contains(mesh_pod::LOCAL) };
+        Some((address.parse().ok()?, route))
     });
     Some((meta(mesh_pod::POD_UID)?, pod, services.collect()))
 }
@@ -168,15 +227,21 @@ mod tests {
         })
     }
 
+    fn with_addresses(mut row: Json, addresses: &str) -> Json {
+        row["Service"]["Meta"][mesh_pod::SERVICE_ADDRESSES] = addresses.into();
+        row
+    }
+
     #[test]
     fn addresses_of_services_and_pods_lead_into_the_mesh() {
-        let pods = Pods::read(&json!([row("a", "10.0.0.1", "passing"), row("b", "10.0.0.2", "critical")]));
-        let find = |address: &str| pods.find(address.parse().expect("an address"));
+        let pods =
+            Pods::read(&json!([row("a", "10.0.0.1", "passing"), with_addresses(row("b", "10.0.0.2", "critical"), "")]));
+        let find = |address: &str| pods.find("a", address.parse().expect("an address"));
         let addresses = |found: Option<Vec<Instance>>| -> Vec<String> {
             found.expect("in the mesh").into_iter().map(|it| format!("{} {}", it.address, it.server_name)).collect()
         };
         let name = |port: u16| format!("port-{port}.web.default.dc1.internal");
-        assert_eq!(addresses(find("10.96.0.7:80")), [format!("10.0.0.1:15008 {}", name(8080))], "only ready pods");
+        assert_eq!(addresses(find("10.96.0.7:80")), [format!("10.0.0.1:15008 {}", name(8080))]);
         assert_eq!(addresses(find("10.96.0.7:81")), [format!("10.0.0.1:15008 {}", name(9090))]);
         assert_eq!(addresses(find("10.0.0.2:5000")), [format!("10.0.0.2:15008 {}", name(5000))]);
         assert_eq!(find("10.96.0.7:82"), None);
@@ -194,7 +259,7 @@ mod tests {
         let mut tagged = row("a", "10.0.0.1", "passing");
         tagged["Service"]["TaggedAddresses"] = json!({"consul-virtual": {"Address": "240.0.0.1", "Port": 15008}});
         let pods = Pods::read(&json!([tagged, row("b", "", "critical")]));
-        let found = pods.find("240.0.0.1:80".parse().expect("an address")).expect("in the mesh");
+        let found = pods.find("a", "240.0.0.1:80".parse().expect("an address")).expect("in the mesh");
         assert_eq!(found.len(), 1);
         assert!(found[0].server_name.starts_with("port-8080.web."), "{}", found[0].server_name);
         assert_eq!(pods.all["b"].address, None, "it has no address yet");
@@ -208,24 +273,45 @@ mod tests {
     }
 
     #[test]
-    fn envoy_gets_only_connections_to_the_port_of_its_service() {
+    fn envoy_gets_the_port_of_its_service_and_the_node_proxy_all_others() {
         let mut envoy = row("e", "10.0.0.3", "passing");
         envoy["Service"]["Port"] = 20000.into();
         envoy["Service"]["Meta"].as_object_mut().expect("metadata").remove("concord-k8s-node");
+        envoy["Service"]["Meta"][mesh_pod::ENVOY_NODE] = "n1".into();
         let pods = Pods::read(&json!([envoy]));
-        let find = |address: &str| pods.find(address.parse().expect("an address"));
+        let find = |address: &str| pods.find("a", address.parse().expect("an address"));
         for address in ["10.96.0.7:80", "10.0.0.3:8080"] {
             let found = find(address).expect("in the mesh");
             assert_eq!(found[0].address, "10.0.0.3:20000");
         }
         for address in ["10.96.0.7:81", "10.0.0.3:9090"] {
-            assert_eq!(find(address), None, "the pod is called directly");
+            assert_eq!(find(address).expect("in the mesh")[0].address, "10.0.0.3:15008");
         }
     }
 
     #[test]
-    fn without_a_ready_pod_the_others_are_tried() {
-        let pods = Pods::read(&json!([row("b", "10.0.0.2", "critical")]));
-        assert_eq!(pods.find("10.96.0.7:80".parse().expect("an address")).map(|found| found.len()), Some(1));
+    fn services_can_be_sticky_or_local() {
+        let addresses = "10.96.0.7:80=8080/sticky,10.96.0.7:81=8080/local";
+        let mut rows = [("a", "10.0.0.1"), ("b", "10.0.0.2")]
+            .map(|(uid, address)| with_addresses(row(uid, address, "passing"), addresses));
+        rows[1]["Service"]["Meta"][mesh_pod::KUBERNETES_NODE] = "n2".into();
+        let pods = Pods::read(&json!(rows));
+        let find = |caller: &str, port: u16| {
+            let found = pods.find(caller, SocketAddrV4::new(Ipv4Addr::new(10, 96, 0, 7), port)).expect("in the mesh");
+            found.into_iter().map(|instance| instance.address).collect::<Vec<_>>()
+        };
+        assert_eq!((find("a", 80).len(), find("a", 80)), (1, find("a", 80)));
+        let spread: BTreeSet<_> = (0..64).map(|caller| find(&caller.to_string(), 80)).collect();
+        assert_eq!(spread.len(), 2, "callers are spread over the pods");
+        assert_eq!([find("a", 81), find("b", 81)], [["10.0.0.1:15008"], ["10.0.0.2:15008"]]);
+    }
+
+    #[test]
+    fn only_the_list_of_members_excludes_a_pod() {
+        assert!(!Pods::read(&json!([])).excludes("a", "shop"));
+        let service = json!({"Service": mesh_pod::MEMBERS, "Tags": ["shop", "excluded/b"]});
+        let pods = Pods::read(&json!([{"Node": {"Node": "kubernetes"}, "Service": service, "Checks": []}]));
+        let cases = [("a", "shop"), ("a", ""), ("b", "shop"), ("a", "bank")];
+        assert_eq!(cases.map(|(uid, namespace)| pods.excludes(uid, namespace)), [false, false, true, true]);
     }
 }

@@ -1,24 +1,52 @@
-//! Finds out whether a proxy stops because the mesh is removed. Only then, the network plugin is removed as well: after a restart
-//! of the node, pods must wait for the proxy.
+//! Finds out whether a proxy stops because the mesh is removed. Only then, the network plugin is removed as well, and pods
+//! accept plain connections again.
 
 use std::fs;
 
 use client::fetch::{Authorities, Credential, Sent, exchange};
+use model::mesh_pod::SERVICE_VARIABLE;
+use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{REMOVAL_DELAY, REMOVAL_PAUSE, REMOVAL_TIMEOUT};
+use crate::limits::{DNS_CACHE_MAX, REMOVAL_DELAY, REMOVAL_PAUSE, REMOVAL_TIMEOUT};
 
 /// Directory with the credentials of the pod's ServiceAccount.
 const CREDENTIALS: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// A resource of the API server that every ServiceAccount may read.
 const URL: &str = "https://kubernetes.default.svc/api";
+/// Name that resolves while the cluster's DNS works.
+const API_SERVER: &str = "kubernetes.default.svc";
 /// Status of a response to an invalid token.
 const UNAUTHORIZED: u16 = 401;
 const BODY_BYTES_MAX: usize = 64 << 10;
 
-/// Returns whether the ServiceAccount of this proxy is deleted, as it is together with the mesh. The API server refuses its token
-/// then.
+/// Returns whether the ServiceAccount and the Service of the proxies are deleted, as they are together with the mesh.
 pub(crate) async fn is_removed() -> bool {
+    is_token_refused().await && is_service_deleted().await
+}
+
+/// Returns whether the name of the Service stops resolving. Older operators do not create one.
+async fn is_service_deleted() -> bool {
+    let Ok(service) = std::env::var(SERVICE_VARIABLE) else { return true };
+    let resolves = async |name: &str| lookup_host((name, 0)).await.is_ok();
+    let end = Instant::now() + DNS_CACHE_MAX;
+    while Instant::now() < end {
+        // A failure only counts between two lookups that succeed, and if it repeats.
+        if resolves(API_SERVER).await
+            && !resolves(&service).await
+            && resolves(API_SERVER).await
+            && !resolves(&service).await
+        {
+            return true;
+        }
+        sleep(REMOVAL_PAUSE).await;
+    }
+    false
+}
+
+/// Returns whether the API server refuses the token of this proxy. It does so when the ServiceAccount is deleted, but also when
+/// the pod is deleted by force.
+async fn is_token_refused() -> bool {
     let read = |name: &str| fs::read_to_string(format!("{CREDENTIALS}/{name}"));
     let (Ok(token), Ok(authority)) = (read("token"), read("ca.crt")) else { return false };
     // The API server remembers for 10 s that a token is valid, so only the first answer counts, and it must not come too early.

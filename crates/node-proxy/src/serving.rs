@@ -27,8 +27,8 @@ struct State {
     served: BTreeMap<String, Served>,
     /// Pods that are no longer served, with a token that is cancelled when their redirection is removed.
     leaving: BTreeMap<String, CancellationToken>,
-    /// Pods whose start waits for this proxy, and whether the helper knows their network namespace already.
-    starting: BTreeMap<String, bool>,
+    /// Pods whose start waits for this proxy, with their Kubernetes namespace once the helper knows their network namespace.
+    starting: BTreeMap<String, Option<String>>,
     /// The first pods have copies until each has been tried once.
     joining: Option<mpsc::Sender<()>>,
 }
@@ -88,7 +88,7 @@ impl Serving {
             next.is_some()
         });
         for (uid, pod) in pods.all.iter().filter(|(_, pod)| pod.node == self.name) {
-            let has_network = starting.get(uid).copied().unwrap_or(pod.address.is_some());
+            let has_network = starting.get(uid).map_or(pod.address.is_some(), Option::is_some);
             if has_network && !served.contains_key(uid) {
                 let (pod, stop) = (Arc::new(RwLock::new(pod.clone())), self.stop.child_token());
                 let (node, left) = (Arc::clone(&self.node), CancellationToken::new());
@@ -111,9 +111,11 @@ impl Serving {
                 served.insert(uid.clone(), Served { pod, stop, left });
             }
         }
-        // Envoy in the pod serves the others.
-        for uid in starting.keys().filter(|uid| pods.all.get(*uid).is_some_and(|pod| pod.node != self.name)) {
-            self.node.joined.send_if_modified(|joined| joined.insert(uid.clone()));
+        // Pods that are not for this proxy need not wait.
+        for (uid, namespace) in starting.iter().filter_map(|(uid, namespace)| Some((uid, namespace.as_ref()?))) {
+            if pods.all.get(uid).map_or_else(|| pods.excludes(uid, namespace), |pod| pod.node != self.name) {
+                self.node.joined.send_if_modified(|joined| joined.insert(uid.clone()));
+            }
         }
         *joining = None;
         let services =
@@ -121,22 +123,23 @@ impl Serving {
         self.node.retain_identities(&services.collect());
     }
 
-    /// Waits until a pod that starts is served. One that is not registered may start without the mesh, and joins later.
+    /// Waits until a pod that starts is served. One that is not registered may start without the mesh, and joins later. If plain
+    /// connections are refused, it accepts no connections until then.
     ///
     /// # Errors
     /// Fails when the helper does not respond.
-    pub(crate) async fn admit(&self, uid: &str, namespace: OwnedFd) -> Result<(), String> {
+    pub(crate) async fn admit(&self, uid: &str, namespace: &str, network: OwnedFd) -> Result<(), String> {
         let former = {
             let mut state = self.state();
-            state.starting.insert(uid.to_owned(), false);
+            state.starting.insert(uid.to_owned(), None);
             state.served.remove(uid).map(|served| served.leave()).or_else(|| state.leaving.remove(uid))
         };
         if let Some(left) = former {
             // The pod has lost its former network namespace.
             left.cancelled().await;
         }
-        let entered = self.node.sockets.enter(uid, namespace).await;
-        self.state().starting.insert(uid.to_owned(), entered.is_ok());
+        let entered = self.node.sockets.enter(uid, network).await;
+        self.state().starting.insert(uid.to_owned(), entered.is_ok().then(|| namespace.to_owned()));
         self.update();
         let mut joined = self.node.joined.subscribe();
         let is_served = entered.is_ok()
@@ -151,6 +154,9 @@ impl Serving {
         };
         if !is_ours {
             self.node.joined.send_if_modified(|joined| joined.remove(uid));
+            if !(is_served && self.node.sockets.release(uid).await.is_ok()) {
+                self.node.unserved.insert(uid, namespace);
+            }
             // The helper forgets the namespace, which may be gone when the pod joins.
             let _ = self.node.sockets.leave(uid).await;
         }

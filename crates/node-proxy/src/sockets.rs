@@ -18,24 +18,33 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::spawn_blocking;
 
 use crate::limits::{HELPER_TIMEOUT, MESSAGE_BYTES_MAX};
+use crate::pods::Ports;
 
 /// Sockets in one message.
 const SOCKETS_MAX: usize = 2;
 /// Beginning of a response after success. Others are the text of an error.
 pub(crate) const DONE: &str = "ok:";
+/// Text of a response about a pod without processes.
+pub(crate) const ENDED: &str = "ended";
 
 /// Task of the helper. Pods are named by their UID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Task<'a> {
     /// Redirect the connections of a pod, and return the listeners for outgoing and incoming ones.
-    Join(&'a str),
+    Join(&'a str, Ports),
     /// Return a socket that is not redirected.
     Connect(&'a str),
-    /// Remove the redirection.
+    /// Remove the redirection, but not the refusal of plain connections.
     Leave(&'a str),
+    /// Remove the refusal of plain connections, or respond that the pod has ended.
+    Release(&'a str),
+    /// Respond whether the pod has ended.
+    Find(&'a str),
+    /// Remove the rule in the network namespace of the node.
+    ReleaseNode,
     /// Return the callers from outside of the mesh.
     Outside(&'a str),
-    /// Use the network namespace that comes with the message for a pod.
+    /// Use the network namespace that comes with the message for a pod, and refuse plain connections to it if that is configured.
     Enter(&'a str),
     /// Return the listener for requests of the network plugin with its number, if the plugin is enabled.
     Listen,
@@ -57,7 +66,13 @@ impl<'a> Task<'a> {
         let (name, argument) = request.split_once(' ')?;
         let is_uid = is_uid(argument);
         match name {
-            "join" if is_uid => Some(Self::Join(argument)),
+            "join" => {
+                let (pod, ports) = argument.split_once(' ').filter(|(pod, _)| self::is_uid(pod))?;
+                Some(Self::Join(pod, serde_json::from_str(ports).ok()?))
+            }
+            "release" if is_uid => Some(Self::Release(argument)),
+            "find" if is_uid => Some(Self::Find(argument)),
+            "release-node" => Some(Self::ReleaseNode),
             "connect" if is_uid => Some(Self::Connect(argument)),
             "leave" if is_uid => Some(Self::Leave(argument)),
             "outside" if is_uid => Some(Self::Outside(argument)),
@@ -77,7 +92,10 @@ impl<'a> Task<'a> {
 impl fmt::Display for Task<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Join(pod) => write!(f, "join {pod}"),
+            Self::Join(pod, ports) => write!(f, "join {pod} {}", serde_json::json!(ports)),
+            Self::Release(pod) => write!(f, "release {pod}"),
+            Self::Find(pod) => write!(f, "find {pod}"),
+            Self::ReleaseNode => f.write_str("release-node "),
             Self::Connect(pod) => write!(f, "connect {pod}"),
             Self::Leave(pod) => write!(f, "leave {pod}"),
             Self::Outside(pod) => write!(f, "outside {pod}"),
@@ -136,8 +154,8 @@ impl Sockets {
     }
 
     /// Redirects the connections of a pod. Returns the listeners for its outgoing connections, and for those of other proxies.
-    pub(crate) async fn join(&self, pod: &str) -> io::Result<[TcpListener; 2]> {
-        let sockets = self.send_request(Task::Join(pod), Vec::new()).await?;
+    pub(crate) async fn join(&self, pod: &str, ports: Ports) -> io::Result<[TcpListener; 2]> {
+        let sockets = self.send_request(Task::Join(pod, ports), Vec::new()).await?;
         let listeners: Vec<TcpListener> = sockets.into_iter().map(listener).collect::<io::Result<_>>()?;
         listeners.try_into().map_err(|_| io::Error::other("unexpected response of the helper"))
     }
@@ -152,6 +170,21 @@ impl Sockets {
     /// Removes the redirection of a pod.
     pub(crate) async fn leave(&self, pod: &str) -> io::Result<()> {
         self.send_request(Task::Leave(pod), Vec::new()).await.map(drop)
+    }
+
+    /// Lets a pod accept plain connections again. Returns false if it has no processes.
+    pub(crate) async fn release(&self, pod: &str) -> io::Result<bool> {
+        self.request(Task::Release(pod), Vec::new()).await.map(|(text, _)| text != ENDED)
+    }
+
+    /// Returns whether a pod has processes.
+    pub(crate) async fn runs(&self, pod: &str) -> io::Result<bool> {
+        self.request(Task::Find(pod), Vec::new()).await.map(|(text, _)| text != ENDED)
+    }
+
+    /// Removes the rule in the network namespace of the node.
+    pub(crate) async fn release_node(&self) -> io::Result<()> {
+        self.send_request(Task::ReleaseNode, Vec::new()).await.map(drop)
     }
 
     /// Uses a network namespace for a pod from now on. Without it, the namespace is that of the pod's processes.
@@ -230,7 +263,10 @@ mod tests {
     fn requests_name_a_task_and_its_argument() {
         let uid = "0f1e2d3c-0000-4000-8000-000000000001";
         for task in [
-            Task::Join(uid),
+            Task::Join(uid, Ports { probes: Some(vec![80]), plaintext: vec![81], envoy: None }),
+            Task::Release(uid),
+            Task::Find(uid),
+            Task::ReleaseNode,
             Task::Connect(uid),
             Task::Leave(uid),
             Task::Outside(uid),
@@ -247,7 +283,7 @@ mod tests {
             "join",
             "join x",
             "stop 0f1e2d3c-0000-4000-8000-000000000001",
-            "join ../../../../../../../../../../../../x",
+            "join ../../../../../../../../../../../../x {}",
         ] {
             assert_eq!(Task::parse(wrong), None, "{wrong}");
         }

@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tests::jwt::Signer;
-use tests::pods::{Pod, pair};
+use tests::pods::{Pod, node_with_pods, pair};
 use tests::proxies::assert_echo;
 use tests::{Agent, Program, eventually, http};
 
@@ -68,10 +68,14 @@ fn register(agent: &Agent, pod: &Pod, service: &str) {
         "concord-service-addresses": format!("{SERVICE}:80=8080"),
     });
     let meta = if service == "api" { meta } else { json!({"concord-k8s-node": "node", "concord-pod-uid": pod.uid}) };
+    register_proxy(agent, pod, service, 15008, &meta);
+}
+
+fn register_proxy(agent: &Agent, pod: &Pod, service: &str, port: u16, meta: &Value) {
     let registration = json!({
         "Node": "kubernetes", "Address": "127.0.0.1",
         "Service": {
-            "Kind": "connect-proxy", "ID": pod.uid, "Service": format!("{service}-sidecar-proxy"), "Port": 15008,
+            "Kind": "connect-proxy", "ID": pod.uid, "Service": format!("{service}-sidecar-proxy"), "Port": port,
             "Address": pod.address.to_string(), "Meta": meta,
             "Proxy": {"DestinationServiceName": service, "LocalServicePort": 8080},
         },
@@ -184,7 +188,8 @@ fn connections_from_outside_of_the_mesh_can_be_refused() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let start = |node: &str| {
         let socket = format!("-socket={}", dir.path().join(node).display());
-        let helper = Part::start(&agent, &["-helper", &socket, &format!("-node-address={node}"), "-refuse-plaintext"]);
+        let (address, network) = (format!("-node-address={node}"), format!("-node-network={}", outside.network()));
+        let helper = Part::start(&agent, &["-helper", &socket, &address, &network, "-refuse-plaintext"]);
         (helper, Part::start(&agent, &["-node=node", &socket]))
     };
     let joined = SocketAddr::new(api.address.into(), 15008);
@@ -207,7 +212,169 @@ fn connections_from_outside_of_the_mesh_can_be_refused() {
     assert_echo(&before, "still here").expect("connections from before are not interrupted");
 
     other.terminate();
-    call(&outside, &direct).expect("without a proxy, the pod accepts all connections");
+    call(&outside, &direct).map(drop).expect_err("the refusal outlasts the proxies");
+}
+
+/// A node whose pods refuse plain connections, with a server.
+struct RefusingNode {
+    agent: Agent,
+    dir: tempfile::TempDir,
+    _helper: Part,
+}
+
+impl RefusingNode {
+    fn start(node: &Pod) -> Self {
+        let (agent, dir) =
+            (Agent::server(&Program::ours(), &["-node=n1"]), tempfile::tempdir().expect("a temporary folder"));
+        let path = dir.path().display();
+        let list = r#"{"cniVersion": "1.0.0", "name": "net", "plugins": [{"type": "bridge"}]}"#;
+        for (name, content) in [("net.conflist", list), ("bridge", "")] {
+            std::fs::write(dir.path().join(name), content).expect("a file");
+        }
+        let flags = [
+            format!("-socket={path}/helper.sock"),
+            format!("-node-address={}", node.address),
+            format!("-node-network={}", node.network()),
+            format!("-cni-bin-dir={path}"),
+            format!("-cni-net-dir={path}"),
+            format!("-cni-socket={path}/plugin.sock"),
+        ];
+        let flags: Vec<&str> = flags.iter().map(String::as_str).chain(["-helper", "-refuse-plaintext"]).collect();
+        Self { _helper: Part::start(&agent, &flags), agent, dir }
+    }
+
+    fn start_proxy(&self) -> Part {
+        Part::start(&self.agent, &["-node=node", &format!("-socket={}/helper.sock", self.dir.path().display())])
+    }
+
+    /// Registers a list of namespaces, as the operator does.
+    fn list(&self, service: &str, tags: &[&str]) {
+        let list = json!({"Node": "kubernetes", "Address": "127.0.0.1", "Service": {"Service": service, "Tags": tags}});
+        put(&self.agent, "/v1/catalog/register", &list);
+    }
+}
+
+/// Returns whether a connection from a pod to an address is accepted. Anything else than a refusal is an error of the test.
+fn is_accepted(from: &Pod, address: &str) -> bool {
+    match from.inside(|| TcpStream::connect_timeout(&address.parse().expect("an address"), TIMEOUT)) {
+        Ok(_) => true,
+        Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => false,
+        Err(error) => panic!("{address}: {error}"),
+    }
+}
+
+fn wait_until_accepted(from: &Pod, address: &str, wanted: bool) {
+    eventually(&format!("{address} to be accepted: {wanted}"), TIMEOUT, || {
+        if is_accepted(from, address) == wanted { Ok(()) } else { Err("not yet".to_owned()) }
+    });
+}
+
+/// Returns the paths into the pod 10.88.0.3 that accept a plain caller.
+fn open_paths(node: &Pod, outside: &Pod) -> Vec<String> {
+    let mut open = Vec::new();
+    let mut note = |path: String, is_open: bool| open.extend(is_open.then_some(path));
+    note("probe".to_owned(), is_accepted(node, "10.88.0.3:8080"));
+    note("node, other port".to_owned(), is_accepted(node, "10.88.0.3:9090"));
+    let mut user = Command::new("bash");
+    user.args(["-c", "exec 3<>/dev/tcp/10.88.0.3/8080"]).uid(65534).current_dir("/").stderr(Stdio::null());
+    note("other user of the node".to_owned(), node.inside(|| user.status()).expect("bash").success());
+    note("exception".to_owned(), is_accepted(outside, "10.88.0.3:9100"));
+    note("IPv6".to_owned(), is_accepted(outside, "[fd00::3]:6060"));
+    for ttl in [62, 63, 65, 66, 255, 64] {
+        outside.inside(|| std::fs::write("/proc/sys/net/ipv4/ip_default_ttl", ttl.to_string())).expect("a setting");
+        for (path, address) in [("pod", "10.88.0.3:8080"), ("node port", "10.88.0.1:30080")] {
+            note(format!("{path}, TTL {ttl}"), is_accepted(outside, address));
+        }
+    }
+    open
+}
+
+#[test]
+fn no_path_into_a_pod_accepts_plain_callers() {
+    let [node, outside, api] = node_with_pods();
+    // The rules of kube-proxy for a node port.
+    node.run("iptables -t nat -A PREROUTING -p tcp --dport 30080 -j DNAT --to-destination 10.88.0.3:8080");
+    node.run("iptables -t nat -A POSTROUTING -m conntrack --ctstate DNAT -j MASQUERADE");
+    outside.run("ip address add fd00::2/64 dev eth0 nodad");
+    api.run("ip address add fd00::3/64 dev eth0 nodad");
+    for port in [8080, 9090, 9100] {
+        serve(&api, port);
+    }
+    let _ipv6 = api.inside(|| TcpListener::bind("[::]:6060").expect("a free port"));
+    let all = open_paths(&node, &outside);
+    assert_eq!(all.len(), 17, "without the mesh: {all:?}");
+
+    let mesh = RefusingNode::start(&node);
+    mesh.list("kubernetes-mesh-members", &["shop"]);
+    let meta = json!({
+        "concord-k8s-node": "node", "concord-pod-uid": api.uid, "external-k8s-ns": "shop",
+        "concord-probe-ports": "8080", "concord-plaintext-ports": "9100",
+    });
+    register_proxy(&mesh.agent, &api, "api", 15008, &meta);
+    let is_served = |wanted| wait_until_accepted(&outside, "10.88.0.3:15008", wanted);
+    let is_closed = |state: &str| assert_eq!(open_paths(&node, &outside), ["probe", "exception"], "{state}");
+    let proxy = mesh.start_proxy();
+    is_served(true);
+    wait_until_accepted(&outside, "10.88.0.3:8080", false);
+    is_closed("with a proxy");
+    proxy.terminate();
+    is_closed("after the proxy has stopped");
+    let proxy = mesh.start_proxy();
+    is_served(true);
+    drop(proxy);
+    is_served(false);
+    is_closed("after the proxy was killed");
+    let _proxy = mesh.start_proxy();
+    is_served(true);
+    put(&mesh.agent, "/v1/catalog/deregister", &json!({"Node": "kubernetes"}));
+    is_served(false);
+    is_closed("after the catalog was lost");
+
+    mesh.list("kubernetes-mesh-members", &["other"]);
+    wait_until_accepted(&outside, "10.88.0.3:8080", true);
+    assert_eq!(open_paths(&node, &outside), all, "after its namespace has left the mesh");
+}
+
+#[test]
+fn pods_with_envoy_neither_accept_nor_make_plain_calls() {
+    let [node, web, api] = node_with_pods();
+    for (pod, port) in [(&web, 8080), (&web, 9090), (&web, 20000), (&api, 8080)] {
+        serve(pod, port);
+    }
+    let mesh = RefusingNode::start(&node);
+    register(&mesh.agent, &api, "api");
+    let meta = json!({"concord-envoy-node": "node", "concord-pod-uid": web.uid, "concord-probe-ports": "21000"});
+    register_proxy(&mesh.agent, &web, "web", 20000, &meta);
+    let _proxy = mesh.start_proxy();
+    for (from, to, port) in [(&web, &api, 8080), (&api, &web, 9090)] {
+        eventually("a call through the mesh", TIMEOUT, || match call(from, &format!("{}:{port}", to.address))? {
+            (_, seen) if seen == IpAddr::V4(to.address) => Ok(()),
+            (_, seen) => Err(format!("the server sees {seen}")),
+        });
+    }
+    let accepted = [8080, 9090, 20000].map(|port| is_accepted(&node, &format!("{}:{port}", web.address)));
+    assert_eq!(accepted, [false, false, true], "only the port of Envoy is open");
+}
+
+#[test]
+fn a_pod_that_starts_before_its_registration_refuses_plain_callers() {
+    let [node, outside, api] = node_with_pods();
+    serve(&api, 8080);
+    let mesh = RefusingNode::start(&node);
+    for service in ["kubernetes-mesh", "kubernetes-mesh-members"] {
+        mesh.list(service, &["shop"]);
+    }
+    let _proxy = mesh.start_proxy();
+    let configuration = eventually("the plugin to be installed", TIMEOUT, || {
+        let list = std::fs::read_to_string(mesh.dir.path().join("net.conflist")).map_err(|error| error.to_string())?;
+        if list.contains("concord-mesh") { Ok(list) } else { Err(list) }
+    });
+    let plugin = start_plugin(&api, &format!("{}/plugin.sock", mesh.dir.path().display()));
+    assert!(plugin.wait_with_output().expect("it ends").status.success());
+    assert!(!is_accepted(&outside, "10.88.0.3:8080"));
+    assert!(configuration.contains("alwaysWaits"), "without a proxy, pods must not start: {configuration}");
+    mesh.list("kubernetes-mesh-members", &["shop", &format!("excluded/{}", api.uid)]);
+    wait_until_accepted(&outside, "10.88.0.3:8080", true);
 }
 
 /// Runs the network plugin for a pod, as the container runtime does.

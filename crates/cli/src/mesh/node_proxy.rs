@@ -71,9 +71,14 @@ pub const COMMAND: Command = Command {
              the mesh are counted.",
         ),
         Flag::new(
+            "node-network",
+            ValueKind::Text("path"),
+            "With -refuse-plaintext: file of the node's network namespace. Defaults to that of the parent process.",
+        ),
+        Flag::new(
             "refuse-plaintext",
             ValueKind::Bool,
-            "With -node-address: refuse connections from outside of the mesh, except those from the node.",
+            "With -node-address: refuse connections from outside of the mesh, except the probes of the kubelet.",
         ),
         Flag::new(
             "socket",
@@ -118,7 +123,7 @@ fn run(parsed: &Parsed) -> Outcome {
         let run = async |client| node_proxy::run(client, &node, &socket, metrics, lifecycle).await;
         match login {
             Some(login) => drop(Box::pin(login.run(&stop, run)).await),
-            None => run(client).await,
+            None => Box::pin(run(client)).await,
         }
         Ok(())
     })
@@ -143,7 +148,7 @@ fn plaintext(parsed: &Parsed) -> Result<Option<Plaintext>, Failure> {
     };
     let node = address.parse();
     let node = node.map_err(|_| Failure::new(format!("-node-address: {address:?} is not an IPv4 address")))?;
-    Ok(Some(Plaintext { node, is_refused }))
+    Ok(Some(Plaintext { node, is_refused, node_network: parsed.text("node-network").map(PathBuf::from) }))
 }
 
 fn login(parsed: &Parsed, client: &Client) -> Result<Option<Login>, Failure> {

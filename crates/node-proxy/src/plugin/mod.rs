@@ -32,6 +32,9 @@ pub struct PluginConfig {
     pub namespaces: Vec<String>,
     /// The `ConsulCluster` to which the proxy belongs, as `NAMESPACE/NAME`. Its own pods never wait.
     pub cluster: String,
+    /// Pods never start without a proxy, because they would accept plain connections.
+    #[serde(rename = "alwaysWaits", skip_serializing_if = "std::ops::Not::not")]
+    pub always_waits: bool,
 }
 
 impl PluginConfig {

@@ -81,7 +81,7 @@ fn add(input: Input, arguments: &str, namespace: &str) -> Result<Json, Failure> 
     if is_uid(uid) && settings.includes(argument("K8S_POD_NAMESPACE"), argument("K8S_POD_NAME")) {
         let wrong = |error| (INVALID_ENVIRONMENT, format!("cannot open the network namespace {namespace}: {error}"));
         let namespace = File::open(namespace).map_err(wrong)?.into();
-        wait_for_proxy(Path::new(&settings.socket), uid, namespace).map_err(|error| {
+        wait_for_proxy(settings, &format!("{uid} {}", argument("K8S_POD_NAMESPACE")), namespace).map_err(|error| {
             let cluster = &settings.cluster;
             let message = format!(
                 "the pod belongs to the service mesh, but the proxy of this node does not serve it: {error}. \
@@ -93,14 +93,15 @@ fn add(input: Input, arguments: &str, namespace: &str) -> Result<Json, Failure> 
     Ok(input.prev_result)
 }
 
-/// Asks the proxy to serve a pod. Tries again while no proxy runs, unless there has been none for a long time.
-fn wait_for_proxy(socket: &Path, uid: &str, namespace: OwnedFd) -> io::Result<()> {
-    let start = Instant::now();
+/// Asks the proxy to serve a pod, which is named by its UID and Kubernetes namespace. Tries again while no proxy runs, unless
+/// there has been none for a long time and plain connections are allowed.
+fn wait_for_proxy(settings: &PluginConfig, pod: &str, namespace: OwnedFd) -> io::Result<()> {
+    let (start, socket) = (Instant::now(), Path::new(&settings.socket));
     let namespace = [namespace];
     loop {
         let left = PLUGIN_TIMEOUT.saturating_sub(start.elapsed()).max(Duration::from_secs(1));
         let response = dial(socket, left).and_then(|connection| {
-            send(&connection, uid.as_bytes(), &namespace)?;
+            send(&connection, pod.as_bytes(), &namespace)?;
             receive(&connection)
         });
         let error = match response {
@@ -109,7 +110,7 @@ fn wait_for_proxy(socket: &Path, uid: &str, namespace: OwnedFd) -> io::Result<()
             Ok((response, _)) => io::Error::other(response),
             Err(error) => error,
         };
-        if absence(socket) > PROXY_ABSENCE_MAX {
+        if !settings.always_waits && absence(socket) > PROXY_ABSENCE_MAX {
             return Ok(());
         }
         if start.elapsed() > PLUGIN_TIMEOUT {
@@ -142,7 +143,8 @@ mod tests {
         let long_ago = SystemTime::now() - 2 * PROXY_ABSENCE_MAX;
         file.set_modified(long_ago).expect("a changed time");
         assert!(absence(&socket) > PROXY_ABSENCE_MAX);
-        wait_for_proxy(&socket, UID, file.into()).expect("the pod starts");
+        let settings = PluginConfig { socket: socket.display().to_string(), ..PluginConfig::default() };
+        wait_for_proxy(&settings, UID, file.into()).expect("the pod starts");
         let file = File::open(&socket).expect("a file");
         file.set_modified(SystemTime::now()).expect("a changed time");
         assert!(absence(&socket) < PROXY_ABSENCE_MAX);

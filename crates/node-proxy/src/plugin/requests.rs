@@ -16,8 +16,10 @@ use crate::sockets::{DONE, Sockets, receive, send};
 /// A pod that starts when it is served.
 struct Request {
     uid: String,
+    /// Kubernetes namespace of the pod.
+    namespace: String,
     /// Network namespace of the pod.
-    namespace: OwnedFd,
+    network: OwnedFd,
     connection: OwnedFd,
 }
 
@@ -69,10 +71,10 @@ async fn install(sockets: &Sockets, mut namespaces: watch::Receiver<BTreeSet<Str
 }
 
 async fn handle(mut requests: mpsc::Receiver<Request>, serving: &Arc<Serving>) {
-    while let Some(Request { uid, namespace, connection }) = requests.recv().await {
+    while let Some(Request { uid, namespace, network, connection }) = requests.recv().await {
         let serving = Arc::clone(serving);
         tokio::spawn(async move {
-            let result = serving.admit(&uid, namespace).await;
+            let result = serving.admit(&uid, &namespace, network).await;
             let response = result.as_ref().err().map_or(DONE, String::as_str);
             // A runtime that has given up starts the pod again.
             let _ = send(&connection, response.as_bytes(), &[]);
@@ -88,9 +90,12 @@ fn accept(listener: OwnedFd) -> mpsc::Receiver<Request> {
             let received = sockopt::set_socket_timeout(&connection, sockopt::Timeout::Recv, Some(HELPER_TIMEOUT))
                 .map_err(Into::into)
                 .and_then(|()| receive(&connection));
-            let Ok((uid, mut namespaces)) = received else { continue };
-            let Some(namespace) = namespaces.pop() else { continue };
-            if sender.blocking_send(Request { uid, namespace, connection }).is_err() {
+            let Ok((text, mut networks)) = received else { continue };
+            let Some(network) = networks.pop() else { continue };
+            // The plugin of an older version only sends the UID.
+            let (uid, namespace) = text.split_once(' ').unwrap_or((&text, ""));
+            let (uid, namespace) = (uid.to_owned(), namespace.to_owned());
+            if sender.blocking_send(Request { uid, namespace, network, connection }).is_err() {
                 return;
             }
         }
