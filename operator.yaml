@@ -123,6 +123,9 @@ spec:
                   binaryDirectory: /opt/cni/bin
                   configurationDirectory: /etc/cni/net.d
                 envoyImage: docker.io/envoyproxy/envoy:distroless-v1.40.2
+                priorityClassName: system-node-critical
+                resources: {}
+                helperResources: {}
               update:
                 strategy: Unsupervised
               disruption:
@@ -679,6 +682,9 @@ spec:
                     binaryDirectory: /opt/cni/bin
                     configurationDirectory: /etc/cni/net.d
                   envoyImage: docker.io/envoyproxy/envoy:distroless-v1.40.2
+                  priorityClassName: system-node-critical
+                  resources: {}
+                  helperResources: {}
                 description: Service mesh for pods.
                 properties:
                   cni:
@@ -705,12 +711,27 @@ spec:
                     default: false
                     description: |-
                       Connects the pods in all namespaces with the label `concord.dev/mesh=enabled` with mutual TLS, and enforces
-                      intentions. Runs a privileged pod on each node.
+                      intentions. Runs a privileged pod on each node. Needs a trusted namespace.
                     type: boolean
                   envoyImage:
                     default: docker.io/envoyproxy/envoy:distroless-v1.40.2
                     description: 'Container image of Envoy, for pods with the annotation `concord.dev/proxy: envoy`.'
                     type: string
+                  helperResources:
+                    default: {}
+                    description: Resource requests and limits of the privileged helper of each node proxy.
+                    properties:
+                      limits:
+                        additionalProperties:
+                          x-kubernetes-preserve-unknown-fields: true
+                        description: Limits.
+                        type: object
+                      requests:
+                        additionalProperties:
+                          x-kubernetes-preserve-unknown-fields: true
+                        description: Requests.
+                        type: object
+                    type: object
                   plaintext:
                     default: Allowed
                     description: Connections to these pods from outside of the mesh. They are not encrypted and not checked.
@@ -718,6 +739,46 @@ spec:
                     - Allowed
                     - Refused
                     type: string
+                  priorityClassName:
+                    default: system-node-critical
+                    description: Priority class of the node proxies; empty for none.
+                    type: string
+                  resources:
+                    default: {}
+                    description: Resource requests and limits of each node proxy.
+                    properties:
+                      limits:
+                        additionalProperties:
+                          x-kubernetes-preserve-unknown-fields: true
+                        description: Limits.
+                        type: object
+                      requests:
+                        additionalProperties:
+                          x-kubernetes-preserve-unknown-fields: true
+                        description: Requests.
+                        type: object
+                    type: object
+                  services:
+                    description: Owners of service names. Any other name belongs to the namespace and ServiceAccount that uses it first.
+                    items:
+                      description: Owners of a service name in the mesh.
+                      properties:
+                        name:
+                          description: Name of the service.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        serviceAccounts:
+                          default: []
+                          description: ServiceAccounts whose pods can use the name, as `NAMESPACE/NAME` or `NAMESPACE/*`. If empty, no pod can.
+                          items:
+                            pattern: ^[a-z0-9-]+/([a-z0-9.-]+|\*)$
+                            type: string
+                          type: array
+                      required:
+                      - name
+                      type: object
+                    type: array
                 type: object
               metrics:
                 default:
@@ -4337,6 +4398,154 @@ spec:
     port: 443
     targetPort: webhook
 ---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: concord-operator-authors
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiGroups:
+      - concord.dev
+      apiVersions:
+      - '*'
+      operations:
+      - CREATE
+      - UPDATE
+      resources:
+      - consulclusters
+      - consulaclpolicies
+      - consulaclroles
+      - consulacltokens
+      - consulbackups
+      - consulbackupschedules
+      - consulcatalogsyncs
+      - consulconfigentries
+      - consulintentions
+      - consulkvs
+      - consuloperations
+      - consulrestores
+  matchConditions:
+  - name: changes-spec
+    expression: oldObject == null || object.spec != oldObject.spec
+  validations:
+  - expression: '!(request.resource.resource in ["consulclusters", "consulbackups", "consulbackupschedules", "consulrestores"]) || authorizer.group('''').resource(''pods'').namespace(request.namespace).check(''create'').allowed()'
+    message: 'this resource runs pods: its author needs the permission to create pods in the namespace'
+    reason: Forbidden
+  - expression: '!has(object.spec.cluster) || !has(object.spec.cluster.token) || authorizer.group('''').resource(''secrets'').namespace(request.namespace).name(object.spec.cluster.token.name).check(''get'').allowed()'
+    message: 'spec.cluster.token names an object that you may not read: its author needs the permission to get it'
+    reason: Forbidden
+  - expression: '!has(object.spec.valueFrom) || !has(object.spec.valueFrom.secret) || authorizer.group('''').resource(''secrets'').namespace(request.namespace).name(object.spec.valueFrom.secret.name).check(''get'').allowed()'
+    message: 'spec.valueFrom.secret names an object that you may not read: its author needs the permission to get it'
+    reason: Forbidden
+  - expression: '!has(object.spec.valueFrom) || !has(object.spec.valueFrom.configMap) || authorizer.group('''').resource(''configmaps'').namespace(request.namespace).name(object.spec.valueFrom.configMap.name).check(''get'').allowed()'
+    message: 'spec.valueFrom.configMap names an object that you may not read: its author needs the permission to get it'
+    reason: Forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: concord-operator-authors
+spec:
+  policyName: concord-operator-authors
+  validationActions:
+  - Deny
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: concord-operator-view
+  labels:
+    rbac.authorization.k8s.io/aggregate-to-view: 'true'
+rules:
+- apiGroups:
+  - concord.dev
+  resources:
+  - consulclusters
+  - consulaclpolicies
+  - consulaclroles
+  - consulacltokens
+  - consulbackups
+  - consulbackupschedules
+  - consulcatalogsyncs
+  - consulconfigentries
+  - consulintentions
+  - consulkvs
+  - consuloperations
+  - consulrestores
+  - consulclusters/scale
+  verbs:
+  - get
+  - list
+  - watch
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: concord-operator-edit
+  labels:
+    rbac.authorization.k8s.io/aggregate-to-edit: 'true'
+rules:
+- apiGroups:
+  - concord.dev
+  resources:
+  - consulclusters
+  - consulaclpolicies
+  - consulaclroles
+  - consulacltokens
+  - consulbackups
+  - consulbackupschedules
+  - consulcatalogsyncs
+  - consulconfigentries
+  - consulintentions
+  - consulkvs
+  - consuloperations
+  - consulrestores
+  - consulclusters/scale
+  verbs:
+  - get
+  - list
+  - watch
+  - create
+  - update
+  - patch
+  - delete
+  - deletecollection
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: concord-operator-admin
+  labels:
+    rbac.authorization.k8s.io/aggregate-to-admin: 'true'
+rules:
+- apiGroups:
+  - concord.dev
+  resources:
+  - consulclusters
+  - consulaclpolicies
+  - consulaclroles
+  - consulacltokens
+  - consulbackups
+  - consulbackupschedules
+  - consulcatalogsyncs
+  - consulconfigentries
+  - consulintentions
+  - consulkvs
+  - consuloperations
+  - consulrestores
+  - consulclusters/scale
+  verbs:
+  - get
+  - list
+  - watch
+  - create
+  - update
+  - patch
+  - delete
+  - deletecollection
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -4368,6 +4577,7 @@ spec:
         command:
         - /bin/consul-operator
         - run
+        - --trusted-namespaces=default
         env:
         - name: CONCORD_IMAGE
           value: concord:0.1.0

@@ -123,6 +123,9 @@ spec:
                   binaryDirectory: /opt/cni/bin
                   configurationDirectory: /etc/cni/net.d
                 envoyImage: docker.io/envoyproxy/envoy:distroless-v1.40.2
+                priorityClassName: system-node-critical
+                resources: {}
+                helperResources: {}
               update:
                 strategy: Unsupervised
               disruption:
@@ -679,6 +682,9 @@ spec:
                     binaryDirectory: /opt/cni/bin
                     configurationDirectory: /etc/cni/net.d
                   envoyImage: docker.io/envoyproxy/envoy:distroless-v1.40.2
+                  priorityClassName: system-node-critical
+                  resources: {}
+                  helperResources: {}
                 description: Service mesh for pods.
                 properties:
                   cni:
@@ -705,12 +711,27 @@ spec:
                     default: false
                     description: |-
                       Connects the pods in all namespaces with the label `concord.dev/mesh=enabled` with mutual TLS, and enforces
-                      intentions. Runs a privileged pod on each node.
+                      intentions. Runs a privileged pod on each node. Needs a trusted namespace.
                     type: boolean
                   envoyImage:
                     default: docker.io/envoyproxy/envoy:distroless-v1.40.2
                     description: 'Container image of Envoy, for pods with the annotation `concord.dev/proxy: envoy`.'
                     type: string
+                  helperResources:
+                    default: {}
+                    description: Resource requests and limits of the privileged helper of each node proxy.
+                    properties:
+                      limits:
+                        additionalProperties:
+                          x-kubernetes-preserve-unknown-fields: true
+                        description: Limits.
+                        type: object
+                      requests:
+                        additionalProperties:
+                          x-kubernetes-preserve-unknown-fields: true
+                        description: Requests.
+                        type: object
+                    type: object
                   plaintext:
                     default: Allowed
                     description: Connections to these pods from outside of the mesh. They are not encrypted and not checked.
@@ -718,6 +739,46 @@ spec:
                     - Allowed
                     - Refused
                     type: string
+                  priorityClassName:
+                    default: system-node-critical
+                    description: Priority class of the node proxies; empty for none.
+                    type: string
+                  resources:
+                    default: {}
+                    description: Resource requests and limits of each node proxy.
+                    properties:
+                      limits:
+                        additionalProperties:
+                          x-kubernetes-preserve-unknown-fields: true
+                        description: Limits.
+                        type: object
+                      requests:
+                        additionalProperties:
+                          x-kubernetes-preserve-unknown-fields: true
+                        description: Requests.
+                        type: object
+                    type: object
+                  services:
+                    description: Owners of service names. Any other name belongs to the namespace and ServiceAccount that uses it first.
+                    items:
+                      description: Owners of a service name in the mesh.
+                      properties:
+                        name:
+                          description: Name of the service.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        serviceAccounts:
+                          default: []
+                          description: ServiceAccounts whose pods can use the name, as `NAMESPACE/NAME` or `NAMESPACE/*`. If empty, no pod can.
+                          items:
+                            pattern: ^[a-z0-9-]+/([a-z0-9.-]+|\*)$
+                            type: string
+                          type: array
+                      required:
+                      - name
+                      type: object
+                    type: array
                 type: object
               metrics:
                 default:

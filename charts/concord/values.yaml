@@ -12,6 +12,9 @@ operator:
   # The only namespace that the operator watches; empty for all. With a namespace, the operator needs no permissions
   # outside it, and the definitions in crds/ must be applied manually.
   namespace: ""
+  # Namespaces whose resources may affect CoreDNS, the mesh, other namespaces and foreign addresses, in addition to that
+  # of the release; "*" for all. Treat their editors as administrators, see docs/operator-permissions.md.
+  trustedNamespaces: [default]
   # Log level: error, warn, info, debug, trace, or a tracing filter.
   log: info
   resources:
@@ -29,6 +32,11 @@ operator:
   podLabels: {}
   serviceAccountAnnotations: {}
 
+rbac:
+  # Adds the resources to the roles view, edit and admin, and installs the admission policy that limits each resource to
+  # the permissions of its author. These objects are cluster-scoped.
+  authors: true
+
 coreDNS:
   # Allows the operator to change CoreDNS's ConfigMap, for clusters with spec.dns.coreDNS.mode: Patch.
   allowPatch: true
@@ -44,9 +52,11 @@ cluster:
   spec: {}
 
 # Exposes the web UI at /ui and the HTTP API of the cluster `cluster.name` outside of Kubernetes. Clients can do
-# everything that the cluster allows without a token, so enable ACLs (cluster.spec.acl.enabled) first.
+# everything that the cluster allows without a token.
 # To use a load balancer or a node port instead, see cluster.spec.services.http.type.
 ui:
+  # Needed unless this release creates the cluster with ACLs (cluster.spec.acl.enabled) and the default policy deny.
+  allowWithoutACLs: false
   ingress:
     enabled: false
     className: ""

@@ -5,18 +5,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use kube::runtime::events::{Recorder, Reporter};
+use kube::runtime::reflector::Store;
 use kube::{Client, ResourceExt};
+use operator_access::{Trust, mesh};
 use operator_api::ConsulCluster;
 use operator_api::names::{MANAGER, Names};
 use thiserror::Error;
 
 use crate::api_error::{error_message, is_final};
 use crate::applied::Applied;
-use crate::cluster::build::Defaults;
+use crate::cluster::build::{Defaults, display_name};
 use crate::cluster::fetch::{KnownIds, Observed};
 use crate::diagnosis::explain_cluster;
 use crate::events::{Reason, publish};
 use crate::metrics::Metrics;
+use crate::scope::Scope;
 use crate::secrets::SecretError;
 use crate::secrets::copies::SecretCopies;
 
@@ -45,6 +48,8 @@ pub struct Context {
     pub has_monitors: bool,
     /// Objects that were applied.
     pub applied: Applied,
+    trust: Trust,
+    clusters: Store<ConsulCluster>,
     recorder: Recorder,
     times: Mutex<HashMap<String, Instant>>,
     messages: Mutex<HashMap<String, Vec<String>>>,
@@ -52,12 +57,20 @@ pub struct Context {
 
 impl Context {
     /// Creates a context with empty caches.
-    pub fn new(client: Client, defaults: Defaults, metrics: Arc<Metrics>, has_monitors: bool) -> Self {
+    pub fn new(
+        client: Client,
+        scope: Scope,
+        clusters: Store<ConsulCluster>,
+        metrics: Arc<Metrics>,
+        has_monitors: bool,
+    ) -> Self {
         let reporter = Reporter { controller: MANAGER.to_owned(), instance: std::env::var("HOSTNAME").ok() };
         Self {
             recorder: Recorder::new(client.clone(), reporter),
             client,
-            defaults,
+            defaults: scope.defaults,
+            trust: scope.trust,
+            clusters,
             ids: KnownIds::default(),
             copies: SecretCopies::default(),
             metrics,
@@ -66,6 +79,19 @@ impl Context {
             messages: Mutex::default(),
             applied: Applied::default(),
         }
+    }
+
+    /// Returns the reason why a cluster may not have what its spec requests, if any.
+    pub fn refusal(&self, cluster: &ConsulCluster) -> Option<String> {
+        if let Err(error) = self.trust.check_cluster(cluster) {
+            return Some(error.to_string());
+        }
+        let clusters = self.clusters.state();
+        let holder = mesh::holder(&self.trust, clusters.iter().map(|other| &**other))?;
+        (cluster.spec.mesh.enabled && holder.uid() != cluster.uid()).then(|| {
+            let holder = display_name(holder);
+            format!("spec.mesh.enabled: the pods already belong to the mesh of the ConsulCluster {holder}; disable one of them")
+        })
     }
 
     /// Publishes an event.

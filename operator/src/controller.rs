@@ -15,26 +15,16 @@ use kube::{Client, Resource, ResourceExt};
 use operator_api::ConsulCluster;
 use operator_api::names::MANAGER;
 
-use crate::cluster::build::Defaults;
 use crate::context::{Context, FAILURE_GRACE, ReconcileError};
 use crate::dns;
 use crate::metrics::Metrics;
 use crate::ownership::release;
 use crate::reconcile::{fail, reconcile};
 use crate::resources::context::run_controller;
-
-/// Namespaces and settings of the operator.
-#[derive(Clone, Debug)]
-pub struct Scope {
-    /// The only namespace to watch; all if absent.
-    pub namespace: Option<String>,
-    /// The operator's own image and version.
-    pub defaults: Defaults,
-}
+use crate::scope::Scope;
 
 /// Runs the controller until the program is stopped. Reconciliations in progress are completed first.
 pub async fn run(client: Client, scope: Scope, metrics: Arc<Metrics>) {
-    let context = Context::new(client.clone(), scope.defaults, metrics, has_monitors(&client).await);
     let namespace = scope.namespace.as_deref();
     let ours = watcher::Config::default().labels(&format!("app.kubernetes.io/managed-by={MANAGER}"));
     let pods =
@@ -53,9 +43,10 @@ pub async fn run(client: Client, scope: Scope, metrics: Arc<Metrics>) {
         controller.owns_with(api, kind, ours.clone())
     });
     let clusters = controller.store();
+    let context = Context::new(client.clone(), scope.clone(), clusters.clone(), metrics, has_monitors(&client).await);
     tokio::select! {
         () = run_controller(controller, run_once, Arc::new(context)) => {}
-        () = dns::clean(&client, &clusters, namespace) => {}
+        () = dns::clean(&client, &clusters, &scope) => {}
     }
 }
 

@@ -7,12 +7,14 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, PostParams};
 use kube::runtime::reflector::Store;
 use kube::{Client, ResourceExt};
+use operator_access::Trust;
+use operator_access::coredns::{self, CorefileError};
 use operator_api::{ConsulCluster, CoreDns, CoreDnsMode};
 use thiserror::Error;
 
 use crate::api_error::error_message;
 use crate::cluster::build::display_name;
-use crate::coredns::{self, CorefileError};
+use crate::scope::Scope;
 
 /// Key of CoreDNS's configuration in its ConfigMap.
 const COREFILE: &str = "Corefile";
@@ -57,9 +59,9 @@ pub async fn insert(client: &Client, cluster: &ConsulCluster, address: &str) -> 
     edit(client, &cluster.spec.dns.core_dns, block).await
 }
 
-/// Removes the blocks of clusters that were deleted or disabled them. Runs until it is dropped. The deletion of a
+/// Removes the blocks of clusters that were deleted, disabled them or may not have them. Runs until it is dropped. The deletion of a
 /// cluster does not wait for it.
-pub async fn clean(client: &Client, clusters: &Store<ConsulCluster>, namespace: Option<&str>) {
+pub async fn clean(client: &Client, clusters: &Store<ConsulCluster>, scope: &Scope) {
     if clusters.wait_until_ready().await.is_err() {
         // The controller has stopped.
         return std::future::pending().await;
@@ -68,18 +70,19 @@ pub async fn clean(client: &Client, clusters: &Store<ConsulCluster>, namespace: 
     let (mut known, mut due) = (BTreeSet::new(), Instant::now());
     loop {
         let state = clusters.state();
-        for target in state.iter().map(|cluster| &cluster.spec.dns.core_dns) {
+        let trusted = state.iter().filter(|cluster| scope.trust.includes(&cluster.namespace().unwrap_or_default()));
+        for target in trusted.map(|cluster| &cluster.spec.dns.core_dns) {
             if !targets.iter().any(|known| is_same_map(known, target)) {
                 targets.push(target.clone());
             }
         }
-        let desired = desired(clusters);
+        let desired = desired(clusters, &scope.trust);
         let is_gone = known.iter().any(|name| !desired.contains(name));
         if is_gone || Instant::now() >= due {
             known = desired;
             due = Instant::now() + if is_gone { REPEAT_INTERVAL } else { CLEAN_INTERVAL };
             for target in &targets {
-                if let Err(error) = remove_stale(client, target, clusters, namespace).await {
+                if let Err(error) = remove_stale(client, target, clusters, scope).await {
                     let (namespace, name) = (&target.namespace, &target.config_map);
                     tracing::debug!("cannot search for old blocks in ConfigMap {namespace}/{name}: {error}");
                 }
@@ -96,10 +99,13 @@ fn is_same_map(left: &CoreDns, right: &CoreDns) -> bool {
 }
 
 /// Returns the names of the clusters that have a block.
-fn desired(clusters: &Store<ConsulCluster>) -> BTreeSet<String> {
+fn desired(clusters: &Store<ConsulCluster>, trust: &Trust) -> BTreeSet<String> {
     let has_block = |cluster: &ConsulCluster| {
         let dns = &cluster.spec.dns;
-        dns.service.enabled && dns.core_dns.mode == CoreDnsMode::Patch && cluster.metadata.deletion_timestamp.is_none()
+        trust.includes(&cluster.namespace().unwrap_or_default())
+            && dns.service.enabled
+            && dns.core_dns.mode == CoreDnsMode::Patch
+            && cluster.metadata.deletion_timestamp.is_none()
     };
     clusters.state().iter().filter(|cluster| has_block(cluster)).map(|cluster| display_name(cluster)).collect()
 }
@@ -108,12 +114,12 @@ async fn remove_stale(
     client: &Client,
     target: &CoreDns,
     clusters: &Store<ConsulCluster>,
-    namespace: Option<&str>,
+    scope: &Scope,
 ) -> Result<(), DnsError> {
-    let is_ours = |name: &str| namespace.is_none_or(|own| name.split('/').next() == Some(own));
+    let is_ours = |name: &str| scope.namespace.as_deref().is_none_or(|own| name.split('/').next() == Some(own));
     let change = |corefile: &str| {
         // Computed after the text was read, because a cluster is known before its block is written.
-        let desired = desired(clusters);
+        let desired = desired(clusters, &scope.trust);
         let names = coredns::blocks(corefile);
         let stale = names.iter().filter(|name| is_ours(name) && !desired.contains(*name));
         stale.into_iter().try_fold(corefile.to_owned(), |text, name| coredns::without_block(&text, name))

@@ -14,7 +14,7 @@ use kube::api::{Api, PostParams};
 use kube::{Client, ResourceExt};
 
 /// Name of the Lease.
-pub const NAME: &str = "concord-operator";
+pub const NAME: &str = operator_access::rules::LEASE;
 /// Time for which a Lease is valid without a renewal.
 const DURATION: Duration = Duration::from_secs(15);
 /// Time after which a holder that could not renew the Lease stops; shorter than [`DURATION`].

@@ -1,6 +1,6 @@
 //! Kubernetes operator that runs the servers, client agents and Services of a `ConsulCluster`.
 //!
-//! All decisions are pure functions (`cluster::build`, `cluster::plan`, `cluster::status`, `coredns`). `controller` and
+//! All decisions are pure functions (`cluster::build`, `cluster::plan`, `cluster::status`). `controller` and
 //! `reconcile` do the IO.
 
 pub mod act;
@@ -12,7 +12,6 @@ pub mod connect;
 pub mod consul;
 pub mod context;
 pub mod controller;
-pub mod coredns;
 pub mod custom_resources;
 pub mod diagnosis;
 pub mod dns;
@@ -25,6 +24,7 @@ pub mod host_path;
 pub mod lease;
 pub mod manifest;
 pub mod mesh;
+pub mod mesh_services;
 pub mod metrics;
 pub mod node_access;
 pub mod node_data;
@@ -34,6 +34,7 @@ pub mod ownership;
 pub mod reconcile;
 pub mod removed_nodes;
 pub mod resources;
+pub mod scope;
 pub mod secrets;
 pub mod shutdown;
 pub mod sync;

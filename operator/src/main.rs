@@ -12,12 +12,13 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::runtime::wait::{await_condition, conditions};
 use kube::{Client, ResourceExt};
 use operator::cluster::build::Defaults;
-use operator::controller::{self, Scope};
 use operator::lease::Election;
 use operator::metrics::Metrics;
 use operator::resources::ResourceContext;
+use operator::scope::Scope;
 use operator::uninstall::release_all;
-use operator::{custom_resources, health, manifest, node_data, shutdown, webhook};
+use operator::{controller, custom_resources, health, manifest, node_data, shutdown, webhook};
+use operator_access::{Trust, authors, rules, trust};
 use operator_api::crds;
 use operator_api::names::{MANAGER, USER};
 use serde::Serialize;
@@ -44,6 +45,9 @@ Commands:
 Options:
   --image=IMAGE          Image of the operator and its agents (run, manifest; default: $CONCORD_IMAGE)
   --namespace=NAME       Watch only this namespace; needs no permissions outside of it (run, manifest, release)
+  --trusted-namespaces=A,B
+                         Namespaces whose resources may affect CoreDNS, the mesh, other namespaces and foreign addresses,
+                         in addition to that of the Lease; * for all (run, manifest; default: default)
   --lease-namespace=NAME Namespace of the leader-election Lease (run; default: $POD_NAMESPACE, else no election)
   --health-addr=ADDRESS  Listen address for /healthz and /metrics (run; default: 0.0.0.0:8080)
   --help, --version
@@ -55,6 +59,7 @@ RUST_LOG sets the log filter (default: info,kube_runtime=warn).
 struct Options {
     image: Option<String>,
     namespace: Option<String>,
+    trusted: String,
     lease_namespace: Option<String>,
     health_address: String,
 }
@@ -113,12 +118,15 @@ fn dispatch(arguments: Vec<String>) -> Result<()> {
         "run" => run(options),
         "release" => release(options.namespace.as_deref()),
         "crds" => print_yaml(&crds::all()),
-        "manifest" => print_yaml(&manifest::objects(&image(options.image)?, options.namespace.as_deref())?),
+        "manifest" => {
+            print_yaml(&manifest::objects(&image(options.image)?, options.namespace.as_deref(), &options.trusted)?)
+        }
         "rules" => print_yaml(&[serde_json::json!({
-            "rules": manifest::rules(),
-            "cluster": manifest::cluster_rules(),
-            "lease": manifest::lease_rules(),
-            "release": manifest::release_rules(),
+            "rules": rules::rules(),
+            "cluster": rules::cluster_rules(),
+            "lease": rules::lease_rules(),
+            "release": rules::release_rules(),
+            "authors": authors::objects(""),
             "webhook": manifest::sidecar_webhook(),
         })]),
         other => bail!("unknown command {other:?}\n\n{USAGE}"),
@@ -131,6 +139,7 @@ fn options(arguments: impl Iterator<Item = String>) -> Result<Option<Options>> {
     let mut options = Options {
         image: variable("CONCORD_IMAGE"),
         namespace: None,
+        trusted: trust::DEFAULT.to_owned(),
         lease_namespace: variable("POD_NAMESPACE"),
         health_address: "0.0.0.0:8080".to_owned(),
     };
@@ -143,7 +152,7 @@ fn options(arguments: impl Iterator<Item = String>) -> Result<Option<Options>> {
         if name == "--help" || name == "-h" {
             return Ok(None);
         }
-        let known = ["--image", "--namespace", "--lease-namespace", "--health-addr"];
+        let known = ["--image", "--namespace", "--trusted-namespaces", "--lease-namespace", "--health-addr"];
         if !known.contains(&name.as_str()) {
             bail!("unknown option {name}\n\n{USAGE}");
         }
@@ -151,6 +160,7 @@ fn options(arguments: impl Iterator<Item = String>) -> Result<Option<Options>> {
         match name.as_str() {
             "--image" => options.image = Some(value),
             "--namespace" => options.namespace = Some(value),
+            "--trusted-namespaces" => options.trusted = value,
             "--lease-namespace" => options.lease_namespace = Some(value),
             _ => options.health_address = value,
         }
@@ -185,15 +195,17 @@ async fn run(options: Options) -> Result<()> {
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| LOGGED.into());
     tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).init();
     let defaults = Defaults { image: image(options.image)?, version: env!("CARGO_PKG_VERSION").to_owned() };
+    let trust = Trust::parse(&options.trusted, options.lease_namespace.as_deref());
+    let trust = trust.map_err(anyhow::Error::msg).context("--trusted-namespaces")?;
     let client = connect().await?;
     shutdown::listen().context("cannot listen for signals")?;
     let metrics = Arc::new(Metrics::default());
-    let scope = Scope { namespace: options.namespace, defaults };
+    let scope = Scope { namespace: options.namespace, defaults, trust };
     // Its configuration applies to all namespaces.
     let webhook = options.lease_namespace.clone().filter(|_| scope.namespace.is_none());
     tokio::select! {
         result = health::serve(&options.health_address, Arc::clone(&metrics)) => result,
-        result = webhook::serve(client.clone(), webhook.clone(), scope.defaults.clone()) => result,
+        result = webhook::serve(client.clone(), webhook.clone(), scope.clone()) => result,
         result = Box::pin(run_controller(client.clone(), scope.clone(), options.lease_namespace, webhook, metrics)) => result,
     }
 }
@@ -223,8 +235,7 @@ async fn run_controller(
     tracing::info!(version = scope.defaults.version, image = scope.defaults.image, "watching ConsulClusters");
     metrics.leads(true);
     // Reconciliations of clusters are completed first. The other controllers can be interrupted at any point.
-    let resources =
-        Arc::new(ResourceContext::new(client.clone(), scope.defaults.image.clone(), scope.namespace.clone()));
+    let resources = Arc::new(ResourceContext::new(client.clone(), scope.clone()));
     let controller = Box::pin(async {
         let controllers =
             async { tokio::join!(controller::run(client.clone(), scope, metrics), custom_resources::run(resources)) };

@@ -1,69 +1,16 @@
 //! Generator of `operator.yaml`: all objects needed to run the operator, with minimal permissions.
 
-use kube::ResourceExt;
 use kubernetes_catalog::pods::LABEL;
+use operator_access::authors;
+use operator_access::rules::{cluster_rules, core_dns_rules, lease_rules, rules};
 use operator_api::crds;
 use operator_api::names::{MANAGER, USER};
 use serde_json::{Value, json};
 
-use crate::{custom_resources, lease, webhook};
+use crate::webhook;
 
 /// Namespace of the operator in `operator.yaml`.
 const NAMESPACE: &str = "concord-system";
-
-/// Returns the operator's permissions on objects of clusters, in all namespaces or in the only one it watches.
-pub fn rules() -> Value {
-    let write = json!(["get", "list", "watch", "create", "patch", "delete"]);
-    // Objects that are only accessed by name.
-    let keep = json!(["get", "create", "patch", "delete"]);
-    let mut rules = json!([
-        {"apiGroups": ["concord.dev"], "resources": ["consulclusters"], "verbs": ["get", "list", "watch", "patch"]},
-        {"apiGroups": ["concord.dev"], "resources": ["consulclusters/status"], "verbs": ["patch"]},
-        {"apiGroups": ["concord.dev"], "resources": ["consulclusters/finalizers"], "verbs": ["update"]},
-        {"apiGroups": ["apps"], "resources": ["statefulsets", "daemonsets"], "verbs": write},
-        {"apiGroups": [""], "resources": ["services", "configmaps", "serviceaccounts"], "verbs": write},
-        // Keys, certificates and tokens. They are never listed.
-        {"apiGroups": [""], "resources": ["secrets"], "verbs": keep},
-        {"apiGroups": ["policy"], "resources": ["poddisruptionbudgets"], "verbs": write},
-        {"apiGroups": [""], "resources": ["pods"], "verbs": ["get", "list", "watch", "delete"]},
-        // Volumes are resized, and those of removed or lost servers are deleted.
-        {"apiGroups": [""], "resources": ["persistentvolumeclaims"], "verbs": ["get", "list", "patch", "delete"]},
-        {"apiGroups": ["events.k8s.io"], "resources": ["events"], "verbs": ["create", "patch"]},
-        // Events explain why a pod is missing.
-        {"apiGroups": [""], "resources": ["events"], "verbs": ["list"]},
-        // Only used if these kinds are installed.
-        {"apiGroups": ["monitoring.coreos.com"], "resources": ["servicemonitors", "prometheusrules"], "verbs": keep},
-        {"apiGroups": ["cert-manager.io"], "resources": ["certificates"], "verbs": keep},
-    ]);
-    if let Some(rules) = rules.as_array_mut() {
-        rules.extend(custom_resources::rules());
-    }
-    rules
-}
-
-/// Returns the operator's permissions on cluster-scoped objects. They are optional if it only watches one namespace.
-pub fn cluster_rules() -> Value {
-    let names: Vec<String> = crds::all().iter().map(ResourceExt::name_any).collect();
-    json!([
-        // To find out whether the node of a lost volume still exists.
-        {"apiGroups": [""], "resources": ["nodes"], "verbs": ["get"]},
-        // To update the operator's own definitions. RBAC cannot restrict `create` to names.
-        {"apiGroups": ["apiextensions.k8s.io"], "resources": ["customresourcedefinitions"], "verbs": ["create"]},
-        {
-            "apiGroups": ["apiextensions.k8s.io"],
-            "resources": ["customresourcedefinitions"],
-            "resourceNames": names,
-            "verbs": ["get", "list", "watch", "patch"],
-        },
-        // To keep the CA of the webhook that adds Envoy to pods.
-        {
-            "apiGroups": ["admissionregistration.k8s.io"],
-            "resources": ["mutatingwebhookconfigurations"],
-            "resourceNames": [webhook::NAME],
-            "verbs": ["get", "patch"],
-        },
-    ])
-}
 
 /// Returns the webhook that adds Envoy to pods, without the Service that it calls.
 pub fn sidecar_webhook() -> Value {
@@ -78,30 +25,6 @@ pub fn sidecar_webhook() -> Value {
         "rules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}],
         "failurePolicy": "Fail",
     })
-}
-
-/// Returns the operator's permissions in its own namespace, for the Lease of the leader election.
-pub fn lease_rules() -> Value {
-    json!([
-        {"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": ["create"]},
-        {
-            "apiGroups": ["coordination.k8s.io"],
-            "resources": ["leases"],
-            "resourceNames": [lease::NAME],
-            "verbs": ["get", "update"],
-        },
-    ])
-}
-
-/// Returns the permissions to remove finalizers after the operator was uninstalled.
-pub fn release_rules() -> Value {
-    let names: Vec<String> = crds::all().into_iter().map(|definition| definition.spec.names.plural).collect();
-    json!([{"apiGroups": ["concord.dev"], "resources": names, "verbs": ["list", "patch"]}])
-}
-
-/// Returns the operator's permissions on CoreDNS's ConfigMap in `kube-system`.
-pub fn core_dns_rules() -> Value {
-    json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": ["coredns"], "verbs": ["get", "update"]}])
 }
 
 /// Builder of objects with common labels.
@@ -149,13 +72,13 @@ impl Objects {
 }
 
 /// Returns all objects of `operator.yaml` in the order to apply them. With `only`, the operator watches one namespace
-/// and has no permissions outside it, except on CoreDNS's ConfigMap.
+/// and has no permissions outside it, except on CoreDNS's ConfigMap. `trusted` lists the trusted namespaces.
 ///
 /// The definitions come first, so that they are served when the last object is applied.
 ///
 /// # Errors
 /// Fails when a definition cannot be serialized as JSON, which is a bug in this crate.
-pub fn objects(image: &str, only: Option<&str>) -> Result<Vec<Value>, serde_json::Error> {
+pub fn objects(image: &str, only: Option<&str>, trusted: &str) -> Result<Vec<Value>, serde_json::Error> {
     let labels = json!({"app.kubernetes.io/name": MANAGER});
     let definitions = crds::all().iter().map(serde_json::to_value).collect::<Result<_, _>>()?;
     let mut objects = Objects { labels: labels.clone(), all: definitions };
@@ -173,13 +96,15 @@ pub fn objects(image: &str, only: Option<&str>) -> Result<Vec<Value>, serde_json
     if only.is_none() {
         objects.add_webhook();
     }
-    let spec = deployment_spec(image, only, &labels);
+    objects.all.extend(authors::objects(MANAGER));
+    let spec = deployment_spec(image, only, trusted, &labels);
     objects.add("apps/v1", "Deployment", Some(NAMESPACE), MANAGER, json!({"spec": spec}));
     Ok(objects.all)
 }
 
-fn deployment_spec(image: &str, only: Option<&str>, labels: &Value) -> Value {
-    let mut command = vec!["/bin/consul-operator".to_owned(), "run".to_owned()];
+fn deployment_spec(image: &str, only: Option<&str>, trusted: &str, labels: &Value) -> Value {
+    let mut command =
+        vec!["/bin/consul-operator".to_owned(), "run".to_owned(), format!("--trusted-namespaces={trusted}")];
     command.extend(only.map(|namespace| format!("--namespace={namespace}")));
     let container = json!({
         "name": "operator",

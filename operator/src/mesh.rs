@@ -14,17 +14,19 @@ use kube::runtime::reflector::{self, Store};
 use kube::runtime::{Controller, WatchStreamExt as _, watcher};
 use kube::{Resource as _, ResourceExt as _};
 use kubernetes_catalog::Instances;
+use kubernetes_catalog::identity::Identities;
 use kubernetes_catalog::node_access::{NodeServices, add_services};
 use kubernetes_catalog::pods::{LABEL, MESH, NODE, instances};
 use model::mesh_pod;
+use operator_access::mesh::holder;
 use operator_api::ConsulCluster;
 use operator_api::names::Names;
 use sidecar_injector::tokens::{self, AclServers};
 use thiserror::Error;
 use tokio::sync::mpsc;
 
-use crate::cluster::build::display_name;
 use crate::connect::{ConnectError, connect};
+use crate::mesh_services::{self, PodWarnings};
 use crate::node_access::{AccessError, IssuerCache, NodeAccess};
 use crate::outside_callers;
 use crate::resources::ResourceContext;
@@ -54,6 +56,19 @@ enum MeshError {
     Access(#[from] AccessError),
     #[error("{0}")]
     Tokens(String),
+    #[error("cannot store the owners of the services: {0}")]
+    Claims(#[from] kube::Error),
+    /// Only some pods are affected, which have events.
+    #[error("{0}")]
+    Pod(String),
+}
+
+/// Pods in the namespaces of the mesh, with their services and instances.
+#[derive(Default)]
+struct Desired {
+    pods: Vec<Arc<Pod>>,
+    identities: Identities,
+    instances: Instances,
 }
 
 /// Caches of pods, and of the namespaces that take part in the mesh.
@@ -70,16 +85,17 @@ struct Context {
     clusters: Store<ConsulCluster>,
     lists: Mutex<Option<Arc<Lists>>>,
     issuers: IssuerCache,
+    warnings: PodWarnings,
     /// UIDs of clusters without registered pods.
     clean: Mutex<BTreeSet<String>>,
 }
 
 impl Context {
-    /// Returns another cluster that already has a mesh: a pod can only take part in one.
-    fn other_mesh(&self, cluster: &ConsulCluster) -> Option<String> {
+    /// Returns whether the pods join the mesh of this cluster: a pod can only take part in one.
+    fn has_mesh(&self, cluster: &ConsulCluster) -> bool {
         let clusters = self.clusters.state();
-        let first = with_mesh(clusters.iter().map(|other| &**other)).filter(|first| age(first) < age(cluster))?;
-        Some(display_name(first))
+        let holder = holder(&self.resources.trust, clusters.iter().map(|other| &**other));
+        cluster.spec.mesh.enabled && holder.is_some_and(|holder| holder.uid() == cluster.uid())
     }
 
     /// Returns all known pods.
@@ -108,15 +124,6 @@ fn proxies<'a>(names: &Names, pods: &'a [Arc<Pod>]) -> impl Iterator<Item = &'a 
     })
 }
 
-fn age(cluster: &ConsulCluster) -> impl Ord {
-    (cluster.creation_timestamp(), cluster.uid())
-}
-
-/// Returns the cluster whose mesh the pods join: the oldest one that has a mesh.
-pub(crate) fn with_mesh<'a>(clusters: impl IntoIterator<Item = &'a ConsulCluster>) -> Option<&'a ConsulCluster> {
-    clusters.into_iter().filter(|cluster| cluster.spec.mesh.enabled).min_by_key(|cluster| age(cluster))
-}
-
 /// Runs the controller until the program is stopped.
 pub async fn run(resources: Arc<ResourceContext>) {
     let (watches, woken) = Watches::new(Arc::clone(&resources));
@@ -126,7 +133,7 @@ pub async fn run(resources: Arc<ResourceContext>) {
         .reconcile_all_on(woken);
     let clusters = controller.store();
     let (lists, issuers, clean) = (Mutex::default(), IssuerCache::default(), Mutex::default());
-    let context = Context { resources, watches, clusters, lists, issuers, clean };
+    let context = Context { resources, watches, clusters, lists, issuers, warnings: PodWarnings::default(), clean };
     let context = Arc::new(context);
     tokio::select! {
         () = run_controller(controller, reconcile, Arc::clone(&context)) => {}
@@ -142,8 +149,11 @@ async fn report_outside_callers(context: &Context) {
         for cluster in context.clusters.state() {
             let proxies =
                 proxies(&Names::of(&cluster), &pods).filter_map(|proxy| proxy.status.as_ref()?.pod_ip.clone());
-            let proxies: Vec<String> = proxies.collect();
-            if let Err(error) = outside_callers::report(&context.resources.client, &cluster, &proxies, &pods).await {
+            // The status names pods of all namespaces, so only the cluster with the mesh gets it.
+            let proxies: Option<Vec<String>> = context.has_mesh(&cluster).then(|| proxies.collect());
+            if let Err(error) =
+                outside_callers::report(&context.resources.client, &cluster, proxies.as_deref(), &pods).await
+            {
                 tracing::warn!("cannot report the callers from outside of the mesh: {error}");
             }
         }
@@ -153,18 +163,16 @@ async fn report_outside_callers(context: &Context) {
 async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::Result<Requeue> {
     let uid = cluster.uid().unwrap_or_default();
     let is_clean = || context.clean.lock().unwrap_or_else(PoisonError::into_inner).contains(&uid);
-    let other_mesh = context.other_mesh(&cluster).filter(|_| cluster.spec.mesh.enabled);
-    let is_enabled = cluster.spec.mesh.enabled && other_mesh.is_none();
+    let is_enabled = context.has_mesh(&cluster);
     if cluster.spec.hibernate || cluster.spec.paused || cluster.metadata.deletion_timestamp.is_some() {
         return Ok(Requeue::await_change());
     }
-    if !is_enabled && is_clean() {
-        return Ok(if other_mesh.is_some() { Requeue::requeue(REQUEUE_SETTLED) } else { Requeue::await_change() });
+    // The status of a cluster explains why it does not get the mesh. Its catalog stays as it is.
+    if cluster.spec.mesh.enabled && !is_enabled {
+        return Ok(Requeue::requeue(REQUEUE_SETTLED));
     }
-    if let Some(other_mesh) = other_mesh {
-        let note =
-            format!("the pods already belong to the mesh of the ConsulCluster {other_mesh}: disable one of them");
-        context.resources.event(&*cluster, EventType::Warning, "OtherMesh", &note).await;
+    if !is_enabled && is_clean() {
+        return Ok(Requeue::await_change());
     }
     let outcome = synchronize(&context, &cluster, is_enabled).await;
     context.note(uid, !is_enabled && outcome.is_ok());
@@ -175,7 +183,7 @@ async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::
     let is_ready = cluster.status.as_ref().is_some_and(|status| crate::cluster::status::is_true(status, "Ready"));
     // Without these keys, no proxy becomes ready.
     let is_lasting = matches!(error, MeshError::Access(AccessError::Keys(_)));
-    if is_ready || is_lasting {
+    if (is_ready || is_lasting) && !matches!(error, MeshError::Pod(_)) {
         let note = format!("cannot register the pods of the mesh: {error}");
         context.resources.event(&*cluster, EventType::Warning, "MeshNotCurrent", &note).await;
     }
@@ -187,62 +195,60 @@ async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::
 async fn synchronize(context: &Context, cluster: &ConsulCluster, is_enabled: bool) -> Result<(), MeshError> {
     let kube = &context.resources.client;
     let consul = connect(kube, &Names::of(cluster)).await?;
-    let (pods, mut desired) = if is_enabled {
-        desired(context).await.ok_or(MeshError::NoFullList)?
-    } else {
-        <(Vec<_>, Instances)>::default()
-    };
+    let mut desired = if is_enabled { desired(context, cluster).await? } else { Desired::default() };
     if !cluster.spec.mesh.cni.enabled {
         // The node proxies remove their network plugin.
-        desired.remove(mesh_pod::NAMESPACES);
+        desired.instances.remove(mesh_pod::NAMESPACES);
     }
     let registered = read_instances(&consul, NODE, MESH).await?;
     let access = NodeAccess { kube, consul: &consul, cluster };
-    if !is_enabled || !cluster.spec.acl.enabled {
-        change_instances(&consul, NODE, &desired, &registered).await?;
-        if cluster.spec.acl.enabled {
-            synchronize_tokens(kube, &consul, cluster, &pods).await?;
-            access.remove().await?;
-        }
-        return Ok(());
-    }
-    let all = context.pods();
+    let has_logins = is_enabled && cluster.spec.acl.enabled;
     // Nodes without services have a policy too, so that their proxies can log in.
+    let all = context.pods();
     let nodes = proxies(&Names::of(cluster), &all).filter_map(|proxy| proxy.spec.as_ref()?.node_name.clone());
     let mut after: NodeServices = nodes.map(|node| (node, BTreeSet::new())).collect();
-    add_services(&mut after, &desired);
+    add_services(&mut after, &desired.instances);
     let mut before = after.clone();
     add_services(&mut before, &registered.0);
-    let extended = access.ensure(&before, &context.issuers).await;
+    let extended = if has_logins { access.ensure(&before, &context.issuers).await } else { Ok(()) };
     if extended.is_err() {
         // New pods would have no certificate. The others stay current.
-        desired.retain(|id, new| registered.0.get(id).is_some_and(|old| old.name == new.name));
+        desired.instances.retain(|id, new| registered.0.get(id).is_some_and(|old| old.name == new.name));
     }
-    change_instances(&consul, NODE, &desired, &registered).await?;
-    synchronize_tokens(kube, &consul, cluster, &pods).await?;
+    let refused = change_instances(&consul, NODE, &desired.instances, &registered).await?;
+    let mut failures: Vec<_> =
+        refused.into_iter().map(|(id, error)| (id, format!("cannot register the pod: {error}"))).collect();
+    if cluster.spec.acl.enabled {
+        failures.extend(synchronize_tokens(kube, &consul, cluster, &desired).await?);
+    }
+    if is_enabled {
+        context.warnings.publish(&context.resources, &desired.pods, &desired.identities, &failures).await;
+    }
     extended?;
-    if before != after {
+    if has_logins && before != after {
         access.ensure(&after, &context.issuers).await?;
+    } else if cluster.spec.acl.enabled && !is_enabled {
+        access.remove().await?;
     }
-    Ok(())
+    failures.into_iter().next().map_or(Ok(()), |(_, message)| Err(MeshError::Pod(message)))
 }
 
-/// Keeps a token for each pod with Envoy.
+/// Keeps a token for each pod with Envoy. Returns the UIDs of pods without one, with the reasons.
 async fn synchronize_tokens(
     kube: &kube::Client,
     consul: &client::Client,
     cluster: &ConsulCluster,
-    pods: &[Arc<Pod>],
-) -> Result<(), MeshError> {
+    desired: &Desired,
+) -> Result<Vec<(String, String)>, MeshError> {
     let spec = &cluster.spec;
     let primary_datacenter = spec.federation.primary_datacenter.as_deref().unwrap_or_default();
     let servers = AclServers { consul, datacenter: &spec.datacenter, primary_datacenter };
-    tokens::synchronize(kube, &servers, pods).await.map_err(MeshError::Tokens)
+    tokens::synchronize(kube, &servers, &desired.pods, &desired.identities.services).await.map_err(MeshError::Tokens)
 }
 
-/// Returns all pods in the mesh with their instances; `None` while the initial lists are incomplete.
-async fn desired(context: &Context) -> Option<(Vec<Arc<Pod>>, Instances)> {
-    let services = context.watches.full_list().await?;
+/// Returns all pods in the mesh with their instances.
+async fn desired(context: &Context, cluster: &ConsulCluster) -> Result<Desired, MeshError> {
+    let services = context.watches.full_list().await.ok_or(MeshError::NoFullList)?;
     let lists = Arc::clone(
         context
             .lists
@@ -257,15 +263,16 @@ async fn desired(context: &Context) -> Option<(Vec<Arc<Pod>>, Instances)> {
             None => Some(()),
         }
     };
-    tokio::time::timeout(LISTS_MAX, ready).await.ok()??;
+    tokio::time::timeout(LISTS_MAX, ready).await.ok().flatten().ok_or(MeshError::NoFullList)?;
     let namespaces: BTreeSet<String> = match &lists.namespaces {
         Some(namespaces) => namespaces.state().iter().map(|namespace| namespace.name_any()).collect(),
         None => context.resources.namespace.iter().cloned().collect(),
     };
     let mut pods = lists.pods.state();
     pods.retain(|pod| pod.namespace().is_some_and(|namespace| namespaces.contains(&namespace)));
-    let instances = instances(&pods, &services, &namespaces);
-    Some((pods, instances))
+    let identities = mesh_services::assign(&context.resources.client, cluster, &pods, &namespaces).await?;
+    let instances = instances(&pods, &identities.services, &services, &namespaces);
+    Ok(Desired { pods, identities, instances })
 }
 
 fn start_lists(resources: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {
@@ -287,8 +294,8 @@ fn start_lists(resources: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {
 fn shrink(pod: &mut Pod) {
     pod.meta_mut().managed_fields = None;
     let Some(spec) = pod.spec.as_mut() else { return };
-    (spec.volumes, spec.init_containers, spec.affinity) = (None, None, None);
-    for container in &mut spec.containers {
+    (spec.volumes, spec.affinity) = (None, None);
+    for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
         (container.env, container.env_from, container.volume_mounts) = (None, None, None);
     }
 }

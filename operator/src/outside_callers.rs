@@ -17,12 +17,18 @@ const METRICS_MAX: Duration = Duration::from_secs(5);
 /// Callers in the status.
 const CALLERS_MAX: usize = 20;
 
-/// Updates the status of a cluster. `proxies` are the addresses of its node proxies, `pods` are all known pods.
+/// Updates the status of a cluster. `proxies` are the addresses of its node proxies if it has the mesh, `pods` are all
+/// known pods.
 ///
 /// # Errors
 /// Fails when the API server refuses the status.
-pub async fn report(kube: &Client, cluster: &ConsulCluster, proxies: &[String], pods: &[Arc<Pod>]) -> kube::Result<()> {
-    let status = if cluster.spec.mesh.enabled {
+pub async fn report(
+    kube: &Client,
+    cluster: &ConsulCluster,
+    proxies: Option<&[String]>,
+    pods: &[Arc<Pod>],
+) -> kube::Result<()> {
+    let status = if let Some(proxies) = proxies {
         let mut traffic = MeshTraffic::default();
         for address in proxies {
             let host = if address.contains(':') { format!("[{address}]") } else { address.clone() };

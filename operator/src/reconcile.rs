@@ -48,8 +48,9 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
     let now = Timestamp::now().as_second();
     let memory = PlanState::of(cluster);
     let mut outcome = Outcome::default();
-    if cluster.spec.paused {
-        return Box::pin(update_status(context, cluster, &names, memory, now)).await;
+    let refusal = context.refusal(cluster);
+    if cluster.spec.paused || refusal.is_some() {
+        return Box::pin(update_status(context, cluster, refusal, memory, now)).await;
     }
     outcome.problems = validate(cluster);
     let request = match Request::of(cluster) {
@@ -258,18 +259,20 @@ async fn ensure_secrets(
     store.ensure(cluster, request, now).await
 }
 
-/// Updates only the status of a paused cluster.
+/// Updates only the status of a cluster that is paused, or whose spec is not permitted.
 async fn update_status(
     context: &Context,
     cluster: &ConsulCluster,
-    names: &Names,
+    not_permitted: Option<String>,
     memory: PlanState,
     now: i64,
 ) -> Result<Duration, ReconcileError> {
+    let names = &Names::of(cluster);
     let token = management_token(&context.client, names).await?;
     let observed = Box::pin(fetch(&context.client, &context.ids, names, &token)).await?;
     let missing = missing_pods(context, cluster, &observed, &memory).await?;
-    let (plan, outcome) = (Plan { memory, ..Plan::default() }, Outcome { missing, ..Outcome::default() });
+    let (plan, outcome) =
+        (Plan { memory, ..Plan::default() }, Outcome { not_permitted, missing, ..Outcome::default() });
     report(context, cluster, &status(cluster, &context.defaults, &observed, &outcome, &plan, now)).await?;
     Ok(REQUEUE_READY)
 }

@@ -19,13 +19,13 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::cluster::build::{Defaults, pods};
-use crate::mesh::with_mesh;
+use crate::cluster::build::pods;
+use crate::scope::Scope;
 use crate::secrets::authority::{CertificateAuthority, Leaf, Subject};
 use crate::secrets::texts;
 
 /// Name of the webhook's configuration, its Service and the Secret with its CA.
-pub const NAME: &str = "concord-sidecar-injector";
+pub const NAME: &str = operator_access::rules::WEBHOOK;
 /// Name of the webhook in its configuration.
 pub const WEBHOOK: &str = "sidecar-injector.concord.dev";
 /// Port on which each replica serves.
@@ -44,7 +44,7 @@ const SPREAD_SECONDS: i64 = 600;
 ///
 /// # Errors
 /// Fails when the port is in use.
-pub async fn serve(client: Client, namespace: Option<String>, defaults: Defaults) -> Result<()> {
+pub async fn serve(client: Client, namespace: Option<String>, scope: Scope) -> Result<()> {
     let Some(namespace) = namespace else { return std::future::pending().await };
     let mut certificate = Certificate { client: client.clone(), namespace, leaf: None };
     let first = loop {
@@ -64,10 +64,10 @@ pub async fn serve(client: Client, namespace: Option<String>, defaults: Defaults
             }
         }
     };
-    let defaults = Arc::new(defaults);
+    let scope = Arc::new(scope);
     let read = move || {
-        let (client, defaults) = (client.clone(), Arc::clone(&defaults));
-        async move { settings(&client, &defaults).await }
+        let (client, scope) = (client.clone(), Arc::clone(&scope));
+        async move { settings(&client, &scope).await }
     };
     tokio::select! {
         result = sidecar_injector::serve(socket, tls, read) => result.context("the webhook stopped"),
@@ -103,15 +103,15 @@ impl Certificate {
 }
 
 /// Returns the settings for pods, or why they cannot join a mesh.
-async fn settings(client: &Client, defaults: &Defaults) -> Result<InjectorSettings, String> {
+async fn settings(client: &Client, scope: &Scope) -> Result<InjectorSettings, String> {
     let clusters = Api::<ConsulCluster>::all(client.clone()).list(&ListParams::default()).await;
     let clusters = clusters.map_err(|error| format!("cannot list the ConsulClusters: {error}"))?;
-    let cluster = with_mesh(&clusters.items)
+    let cluster = operator_access::mesh::holder(&scope.trust, &clusters.items)
         .ok_or("no ConsulCluster has a mesh: set spec.mesh.enabled, or remove the annotation that asks for Envoy")?;
     let (spec, names) = (&cluster.spec, Names::of(cluster));
     let agent = format!("{}.{}.svc", names.agent_service(), names.namespace);
     Ok(InjectorSettings {
-        agent_image: pods::image(spec, defaults),
+        agent_image: pods::image(spec, &scope.defaults),
         envoy_image: spec.mesh.envoy_image.clone(),
         pull_policy: json!(spec.image.pull_policy).as_str().unwrap_or_default().to_owned(),
         agent: format!("http://{agent}:{PORT_HTTP}"),

@@ -72,9 +72,15 @@ pub fn by_helm(environment: &Environment) -> Result<()> {
         ])?;
         Ok(left.trim().is_empty().then_some(()))
     })?;
-    let error =
-        helm(environment, &["upgrade"], Some("operator.lgo=debug")).err().context("a misspelt value was accepted")?;
-    ensure!(format!("{error:#}").contains("lgo"), "{error:#}");
+    for (values, message) in [
+        ("operator.lgo=debug", "lgo"),
+        ("global.acls.manageSystemACLs=true", "global.acls"),
+        ("ui.ingress.enabled=true,ui.ingress.host=consul.example", "ui.allowWithoutACLs"),
+    ] {
+        let error =
+            helm(environment, &["upgrade"], Some(values)).err().with_context(|| format!("{values} was accepted"))?;
+        ensure!(format!("{error:#}").contains(message), "{error:#}");
+    }
     Ok(())
 }
 
@@ -136,6 +142,8 @@ fn helm(environment: &Environment, command: &[&str], set: Option<&str>) -> Resul
     let mut helm = Command::new(&environment.helm);
     helm.args(command).args(["concord", &environment.file("charts/concord"), "--namespace", "concord-system"]);
     helm.args(["--wait", "--timeout", "180s", "--set", &image]);
+    // The second one has the secondary datacenter of `federation`.
+    helm.args(["--set", "operator.trustedNamespaces={default,west}"]);
     if let Some(set) = set {
         helm.args(["--set", set]);
     }

@@ -81,7 +81,7 @@ pub fn one_field(environment: &Environment) -> Result<()> {
     let namespace = meshed_namespace(NAMESPACE);
     let service = json!({
         "apiVersion": "v1", "kind": "Service", "metadata": {"name": "api", "namespace": NAMESPACE},
-        "spec": {"selector": {"app": "api"}, "ports": [{"port": 80, "targetPort": 8080}]},
+        "spec": {"type": "NodePort", "selector": {"app": "api"}, "ports": [{"port": 80, "targetPort": 8080}]},
     });
     let (api, web) = (deployment(environment, "api", 2, SERVER), deployment(environment, "web", 1, "sleep 86400"));
     let mut outside = deployment(environment, "outside", 1, "sleep 86400");
@@ -114,7 +114,12 @@ pub fn one_field(environment: &Environment) -> Result<()> {
 
     disable_mesh(kubectl)?;
     wait_for("plain calls again", CHANGED_MAX, || Ok(own.contains(&caller(kubectl)?).then_some(())))?;
-    // Pods of other tests have the same services.
+    for path in plain_paths(kubectl)? {
+        call_address_from_outside(kubectl, &path).context("a pod still refuses plain callers")?;
+    }
+    kubectl.run(&["delete", "deployment/outside", "--wait=false"])?;
+    // Pods of other tests have the same services, whose names belong to this namespace while it takes part.
+    kubectl.run(&["label", "namespace", NAMESPACE, "concord.dev/mesh-"])?;
     kubectl.run(&["delete", "deployments,pods", "--all", "-n", NAMESPACE, "--now"])?;
     kubectl.run(&["delete", "namespace", NAMESPACE, "--wait=false"]).map(drop)
 }
@@ -236,8 +241,37 @@ fn first_calls(environment: &Environment) -> Result<()> {
 
 /// Calls from a pod outside of the mesh.
 fn call_from_outside(kubectl: &Kubectl) -> Result<String> {
-    let call = format!("timeout 10 wget -q -O - http://api.{NAMESPACE}/cgi-bin/caller 2>&1");
+    call_address_from_outside(kubectl, &format!("api.{NAMESPACE}"))
+}
+
+fn call_address_from_outside(kubectl: &Kubectl, address: &str) -> Result<String> {
+    let call = format!("timeout 10 wget -q -O - http://{address}/cgi-bin/caller 2>&1");
     kubectl.run(&["exec", "deploy/outside", "--", "sh", "-c", &call])
+}
+
+/// Returns the addresses of the called pods, and the node ports of their nodes.
+fn plain_paths(kubectl: &Kubectl) -> Result<Vec<String>> {
+    let port = kubectl.get(&["service", "api", "-n", NAMESPACE])?["spec"]["ports"][0]["nodePort"].clone();
+    let pods = kubectl.list(&["pods", "-n", NAMESPACE, "-l", "app=api"])?;
+    let paths = |pod: &Value| {
+        [format!("{}:8080", text(pod, "/status/podIP")), format!("{}:{port}", text(pod, "/status/hostIP"))]
+    };
+    Ok(pods.iter().filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()).flat_map(paths).collect())
+}
+
+/// Checks that no plain call is answered.
+fn ensure_refused(kubectl: &Kubectl, paths: &[String]) -> Result<()> {
+    // A node port chooses one of the pods for each call.
+    let calls = format!(
+        "for path in {}; do for n in 1 2 3 4; do timeout 10 wget -q -O - http://$path/cgi-bin/caller 2>&1; done; done; true",
+        paths.join(" ")
+    );
+    let output = kubectl.run(&["exec", "deploy/outside", "--", "sh", "-c", &calls])?;
+    ensure!(
+        output.matches("refused").count() == 4 * paths.len(),
+        "not all plain calls to {paths:?} were refused: {output}"
+    );
+    Ok(())
 }
 
 /// Refuses callers outside of the mesh. Those in the mesh and the kubelet still reach the pods.
@@ -254,9 +288,27 @@ fn outside_refused(environment: &Environment) -> Result<()> {
         Err(error) => Ok(format!("{error:#}").contains("refused").then_some(())),
         Ok(_) => Ok(None),
     })?;
+    kubectl.run(&["rollout", "status", "daemonset/consul-mesh", "--timeout=180s"])?;
+    let paths = plain_paths(kubectl)?;
+    ensure_refused(kubectl, &paths)?;
     caller(kubectl).context("callers in the mesh are allowed")?;
     // More than the three probes after which a pod is not ready.
     let api = ["wait", "-n", NAMESPACE, "--for=condition=Available=False", "deployment/api", "--timeout=5s"];
     ensure!(kubectl.run(&api).is_err(), "the kubelet cannot reach the pods");
-    kubectl.run(&["delete", "deployment/outside", "--wait=false"]).map(drop)
+
+    let proxies = ["pods", "-l", "app.kubernetes.io/component=mesh"];
+    let old: Vec<String> = kubectl.list(&proxies)?.iter().map(|pod| text(pod, "/metadata/name")).collect();
+    kubectl.run(&[&["delete", "--wait=false"], &proxies[..]].concat())?;
+    let start = Instant::now();
+    while kubectl.list(&proxies)?.iter().any(|pod| old.contains(&text(pod, "/metadata/name"))) {
+        ensure_refused(kubectl, &paths).context("while the proxies are deleted")?;
+        ensure!(start.elapsed() < CHANGED_MAX, "the deleted proxies do not end");
+    }
+    ensure_refused(kubectl, &paths).context("after the proxies were deleted")?;
+    wait_for("the new proxies", CHANGED_MAX, || {
+        let ready = |pod: &Value| pod["status"]["containerStatuses"][0]["ready"] == true;
+        let (pods, set) = (kubectl.list(&proxies)?, kubectl.get(&["daemonset/consul-mesh"])?);
+        Ok((set["status"]["desiredNumberScheduled"] == pods.iter().filter(|pod| ready(pod)).count()).then_some(()))
+    })?;
+    wait_for("calls through the new proxies", CHANGED_MAX, || Ok(caller(kubectl).ok())).map(drop)
 }

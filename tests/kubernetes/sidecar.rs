@@ -56,7 +56,7 @@ fn call(kubectl: &Kubectl, from: &str, address: &str) -> Result<String> {
 /// Starts pods with and without Envoy, calls in both directions, denies a path, and runs a Job and a pod without the operator.
 pub fn on_request(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
-    set_mesh(kubectl, &json!({"enabled": true, "envoyImage": environment.envoy_image}))?;
+    set_mesh(kubectl, &json!({"enabled": true, "plaintext": "Refused", "envoyImage": environment.envoy_image}))?;
     let protocol = json!({"kind": "service-defaults", "name": "api", "entry": {"Protocol": "http"}});
     kubectl.apply(&declared("consul", "ConsulConfigEntry", "api", protocol))?;
     let service = json!({
@@ -79,7 +79,7 @@ pub fn on_request(environment: &Environment) -> Result<()> {
         .ours("pods with Envoy as a sidecar container, from nothing to ready", seconds(start.elapsed()));
 
     // Envoy connects to the program in its pod through the loopback interface, a node proxy uses the address of the pod.
-    for (from, address) in [("web", "127.0.0.1:1234"), ("plain", "api")] {
+    for (from, address) in [("web", "127.0.0.1:1234"), ("web", "api"), ("plain", "api")] {
         wait_for(&format!("{from} calls api through Envoy"), CHANGED_MAX, || {
             Ok((call(kubectl, from, address)? == "127.0.0.1").then_some(()))
         })?;

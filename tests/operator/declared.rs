@@ -79,6 +79,24 @@ pub fn foreign_key(world: &World) {
     assert_eq!(world.consul("GET", "/v1/kv/old/key?raw", "").text(), "new");
 }
 
+pub fn conflict(world: &World) {
+    let namespace = world.namespace("conflict");
+    let declare = |value: &str| {
+        let spec = json!({"key": "shared", "value": value, "care": {"takeOver": true, "repairSeconds": 1}});
+        world.ours(&namespace, "ConsulKV", value, spec)
+    };
+    let first = declare("first");
+    world.wait_for(&first, "Ready", "Synced");
+    // The operator has seen the status of the first one when it has handled a later change.
+    world.patch(&first, &json!({"spec": {"flags": 1}}));
+    world.wait_for_consul("/v1/kv/shared", |response| response.json()[0]["Flags"] == 1);
+    let second = declare("second");
+    world.wait_for(&second, "Ready", "Conflict");
+    world.delete(&second);
+    assert_eq!(world.consul("GET", "/v1/kv/shared?raw", "").text(), "first");
+    world.delete(&first);
+}
+
 pub fn access(world: &World) {
     let namespace = world.namespace("access");
     let care = json!({"repairSeconds": 1});

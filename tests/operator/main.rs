@@ -15,6 +15,7 @@ mod leader_election;
 mod mesh_access;
 mod operations;
 mod problems;
+mod tenants;
 mod world;
 
 use std::os::unix::process::CommandExt as _;
@@ -48,6 +49,10 @@ const CASES: &[Case] = &[
     ("pods_that_do_not_start_are_in_the_status", problems::stuck_pods),
     ("a_node_proxy_gets_certificates_for_its_node_only", mesh_access::limited),
     ("a_node_cannot_choose_the_service_of_a_pod", mesh_access::annotations),
+    ("a_service_name_belongs_to_one_namespace", mesh_access::names),
+    ("a_tenant_affects_only_its_namespace", tenants::confined),
+    ("an_author_needs_the_permissions_that_a_resource_uses", tenants::authors),
+    ("two_resources_do_not_rewrite_one_object", declared::conflict),
     ("operations_are_done_once_and_recorded", operations::one_shots),
     ("a_lost_server_is_removed_and_leaves", operations::lost_server),
     ("of_two_operators_one_works", leader_election::one_works),

@@ -106,6 +106,48 @@ pub fn limited(world: &World) {
     world.delete(&path_of(&cluster));
 }
 
+/// Checks that pods cannot take the service of another namespace, and that invalid ones do not affect others.
+pub fn names(world: &World) {
+    let namespace = world.namespace("mesh-names");
+    world.secret(&namespace, "consul-bootstrap-acl-token", &json!({"token": MANAGEMENT}));
+    let cluster = world.create(&json!({
+        "apiVersion": "concord.dev/v1alpha1", "kind": "ConsulCluster", "metadata": {"name": "consul", "namespace": namespace},
+        "spec": {"server": {"replicas": 1}, "mesh": {"enabled": true}},
+    }));
+    start_pod(world, &namespace);
+    world.wait_for(&path_of(&cluster), "MeshSecure", "NoACLs");
+    for name in ["bank", "thief"] {
+        let metadata = json!({"name": name, "labels": {"concord.dev/mesh": "enabled"}});
+        world.create(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}));
+    }
+    let has = |service: &str, count: usize| {
+        let path = format!("/v1/catalog/service/{service}");
+        world.wait_for_consul(&path, |response| response.json().as_array().map(Vec::len) == Some(count));
+    };
+    for (name, service, address) in [("empty", "", "10.244.3.1"), ("slash", "My App/v1", "10.244.3.2")] {
+        let metadata =
+            json!({"name": name, "namespace": "thief", "annotations": {"concord.dev/service-name": service}});
+        run_pod(world, &metadata, "n1", address);
+    }
+    let ledger = run_service(world, "bank", "ledger", "n1", "10.244.3.3");
+    has("ledger", 1);
+    has("consul-mesh__thief", 2);
+    world.call("DELETE", &format!("{}?gracePeriodSeconds=0", path_of(&ledger)), None).expect("the pod is deleted");
+    has("ledger", 0);
+    world.restart_operator();
+    run_service(world, "thief", "ledger", "n1", "10.244.3.4");
+    has("ledger__consul-mesh__thief", 1);
+    has("ledger", 0);
+    super::problems::wait_for_event(world, "thief", "belongs to another namespace");
+
+    let shared = json!([{"name": "ledger", "serviceAccounts": ["bank/*", "thief/consul-mesh"]}]);
+    world.patch(&path_of(&cluster), &json!({"spec": {"mesh": {"services": shared}}}));
+    has("ledger", 1);
+    world.patch(&path_of(&cluster), &json!({"spec": {"mesh": {"enabled": false}}}));
+    has("ledger", 0);
+    world.delete(&path_of(&cluster));
+}
+
 /// Applies the admission policy in the documentation: a node cannot choose the service of its pods, but still reports their status.
 pub fn annotations(world: &World) {
     let guide = include_str!("../../docs/mesh-kubernetes.md");

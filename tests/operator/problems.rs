@@ -34,7 +34,8 @@ fn wait_for_condition(world: &World, path: &str, type_: &str, state: &str, text:
     })
 }
 
-fn wait_for_event(world: &World, namespace: &str, text: &str) {
+/// Waits until an event of a namespace contains the text.
+pub fn wait_for_event(world: &World, namespace: &str, text: &str) {
     eventually(&format!("an event: {text}"), TIMEOUT, || {
         let events = world.call("GET", &format!("/api/v1/namespaces/{namespace}/events"), None)?;
         let all = events["items"].as_array().cloned().unwrap_or_default();

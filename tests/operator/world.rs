@@ -67,6 +67,8 @@ pub struct World {
     runtime: tokio::runtime::Runtime,
     client: kube::Client,
     operator: Mutex<Option<Running>>,
+    /// Trusted namespaces of the operator.
+    trusted: Mutex<String>,
     _others: Vec<Running>,
 }
 
@@ -94,7 +96,9 @@ impl World {
             let config = kube::Config::from_custom_kubeconfig(text, &kube::config::KubeConfigOptions::default()).await;
             kube::Client::try_from(config.expect("a configuration")).expect("a client")
         });
-        let world = Self { dir, runtime, client, operator: Mutex::default(), _others: vec![etcd, consul, api] };
+        let trusted = Mutex::new("*".to_owned());
+        let world =
+            Self { dir, runtime, client, operator: Mutex::default(), trusted, _others: vec![etcd, consul, api] };
         eventually("the API server", TIMEOUT, || world.call("GET", "/api/v1/namespaces/default", None));
         world.install();
         world.restart_operator();
@@ -127,10 +131,17 @@ impl World {
         *operator = Some(Running::start(&mut command, &self.dir.path().join("operator.log")));
     }
 
+    /// Restarts the operator with other trusted namespaces.
+    pub fn trust(&self, namespaces: &str) {
+        namespaces.clone_into(&mut self.trusted.lock().expect("nobody panicked with it"));
+        self.restart_operator();
+    }
+
     /// Returns a command that runs the operator with its regular permissions.
     pub fn operator(&self) -> Command {
         let mut command = Command::new(named("CONCORD_OPERATOR"));
         command.args(["run", "--image=concord:test"]);
+        command.arg(format!("--trusted-namespaces={}", self.trusted.lock().expect("nobody panicked with it")));
         command.env("KUBECONFIG", self.dir.path().join("operator")).env_remove("POD_NAMESPACE");
         command
     }
@@ -150,9 +161,16 @@ impl World {
 
     /// Sends a request to the API server. Returns the response or its error message.
     pub fn call(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value, String> {
+        self.call_as(None, method, path, body)
+    }
+
+    /// Like [`Self::call`], with the permissions of a user.
+    pub fn call_as(&self, user: Option<&str>, method: &str, path: &str, body: Option<&Value>) -> Result<Value, String> {
         let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
         let bytes = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
-        let request = Request::builder().method(method).uri(path).header("content-type", kind).body(bytes);
+        let request = Request::builder().method(method).uri(path).header("content-type", kind);
+        let request =
+            user.into_iter().fold(request, |request, user| request.header("impersonate-user", user)).body(bytes);
         let response = self.runtime.block_on(self.client.request::<Value>(request.expect("a request")));
         response.map_err(|error| error.to_string())
     }

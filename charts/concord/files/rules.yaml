@@ -285,6 +285,150 @@ release:
   verbs:
   - list
   - patch
+authors:
+- apiVersion: admissionregistration.k8s.io/v1
+  kind: ValidatingAdmissionPolicy
+  metadata:
+    name: -authors
+  spec:
+    failurePolicy: Fail
+    matchConstraints:
+      resourceRules:
+      - apiGroups:
+        - concord.dev
+        apiVersions:
+        - '*'
+        operations:
+        - CREATE
+        - UPDATE
+        resources:
+        - consulclusters
+        - consulaclpolicies
+        - consulaclroles
+        - consulacltokens
+        - consulbackups
+        - consulbackupschedules
+        - consulcatalogsyncs
+        - consulconfigentries
+        - consulintentions
+        - consulkvs
+        - consuloperations
+        - consulrestores
+    matchConditions:
+    - name: changes-spec
+      expression: oldObject == null || object.spec != oldObject.spec
+    validations:
+    - expression: '!(request.resource.resource in ["consulclusters", "consulbackups", "consulbackupschedules", "consulrestores"]) || authorizer.group('''').resource(''pods'').namespace(request.namespace).check(''create'').allowed()'
+      message: 'this resource runs pods: its author needs the permission to create pods in the namespace'
+      reason: Forbidden
+    - expression: '!has(object.spec.cluster) || !has(object.spec.cluster.token) || authorizer.group('''').resource(''secrets'').namespace(request.namespace).name(object.spec.cluster.token.name).check(''get'').allowed()'
+      message: 'spec.cluster.token names an object that you may not read: its author needs the permission to get it'
+      reason: Forbidden
+    - expression: '!has(object.spec.valueFrom) || !has(object.spec.valueFrom.secret) || authorizer.group('''').resource(''secrets'').namespace(request.namespace).name(object.spec.valueFrom.secret.name).check(''get'').allowed()'
+      message: 'spec.valueFrom.secret names an object that you may not read: its author needs the permission to get it'
+      reason: Forbidden
+    - expression: '!has(object.spec.valueFrom) || !has(object.spec.valueFrom.configMap) || authorizer.group('''').resource(''configmaps'').namespace(request.namespace).name(object.spec.valueFrom.configMap.name).check(''get'').allowed()'
+      message: 'spec.valueFrom.configMap names an object that you may not read: its author needs the permission to get it'
+      reason: Forbidden
+- apiVersion: admissionregistration.k8s.io/v1
+  kind: ValidatingAdmissionPolicyBinding
+  metadata:
+    name: -authors
+  spec:
+    policyName: -authors
+    validationActions:
+    - Deny
+- apiVersion: rbac.authorization.k8s.io/v1
+  kind: ClusterRole
+  metadata:
+    name: -view
+    labels:
+      rbac.authorization.k8s.io/aggregate-to-view: 'true'
+  rules:
+  - apiGroups:
+    - concord.dev
+    resources:
+    - consulclusters
+    - consulaclpolicies
+    - consulaclroles
+    - consulacltokens
+    - consulbackups
+    - consulbackupschedules
+    - consulcatalogsyncs
+    - consulconfigentries
+    - consulintentions
+    - consulkvs
+    - consuloperations
+    - consulrestores
+    - consulclusters/scale
+    verbs:
+    - get
+    - list
+    - watch
+- apiVersion: rbac.authorization.k8s.io/v1
+  kind: ClusterRole
+  metadata:
+    name: -edit
+    labels:
+      rbac.authorization.k8s.io/aggregate-to-edit: 'true'
+  rules:
+  - apiGroups:
+    - concord.dev
+    resources:
+    - consulclusters
+    - consulaclpolicies
+    - consulaclroles
+    - consulacltokens
+    - consulbackups
+    - consulbackupschedules
+    - consulcatalogsyncs
+    - consulconfigentries
+    - consulintentions
+    - consulkvs
+    - consuloperations
+    - consulrestores
+    - consulclusters/scale
+    verbs:
+    - get
+    - list
+    - watch
+    - create
+    - update
+    - patch
+    - delete
+    - deletecollection
+- apiVersion: rbac.authorization.k8s.io/v1
+  kind: ClusterRole
+  metadata:
+    name: -admin
+    labels:
+      rbac.authorization.k8s.io/aggregate-to-admin: 'true'
+  rules:
+  - apiGroups:
+    - concord.dev
+    resources:
+    - consulclusters
+    - consulaclpolicies
+    - consulaclroles
+    - consulacltokens
+    - consulbackups
+    - consulbackupschedules
+    - consulcatalogsyncs
+    - consulconfigentries
+    - consulintentions
+    - consulkvs
+    - consuloperations
+    - consulrestores
+    - consulclusters/scale
+    verbs:
+    - get
+    - list
+    - watch
+    - create
+    - update
+    - patch
+    - delete
+    - deletecollection
 webhook:
   name: sidecar-injector.concord.dev
   admissionReviewVersions:

@@ -32,6 +32,7 @@ spec:
           command:
             - /bin/consul-operator
             - run
+            - {{ printf "--trusted-namespaces=%s" (join "," .Values.operator.trustedNamespaces) | quote }}
             {{- with .Values.operator.namespace }}
             - --namespace={{ . }}
             {{- end }}

@@ -1,5 +1,10 @@
 {{- /* Exposes the web UI and the HTTP API of the servers outside of Kubernetes. */}}
 {{- $cluster := .Values.cluster.name }}
+{{- $acl := dig "acl" dict .Values.cluster.spec }}
+{{- $isProtected := and .Values.cluster.create $acl.enabled (ne (dig "defaultPolicy" "deny" $acl) "allow") }}
+{{- if and (or .Values.ui.ingress.enabled .Values.ui.httpRoute.enabled) (not $isProtected) (not .Values.ui.allowWithoutACLs) }}
+{{- fail "ui.ingress and ui.httpRoute expose the whole HTTP API, and this release creates no cluster whose ACLs deny anonymous writes: set cluster.create and cluster.spec.acl.enabled, or ui.allowWithoutACLs=true if the API is protected in another way" }}
+{{- end }}
 {{- with .Values.ui.ingress }}
 {{- if .enabled }}
 apiVersion: networking.k8s.io/v1

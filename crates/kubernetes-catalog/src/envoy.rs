@@ -13,6 +13,13 @@ pub const RUNS_ENVOY: (&str, &str) = ("concord.dev/proxy-status", "envoy");
 pub const UPSTREAMS: &str = "consul.hashicorp.com/connect-service-upstreams";
 /// Annotation with the number or name of the container port that callers in the mesh reach.
 pub const SERVICE_PORT: &str = "consul.hashicorp.com/connect-service-port";
+/// Annotations with the resources of Envoy, and their fields in a container's `resources`.
+pub const RESOURCES: [(&str, &str, &str); 4] = [
+    ("consul.hashicorp.com/sidecar-proxy-cpu-request", "requests", "cpu"),
+    ("consul.hashicorp.com/sidecar-proxy-cpu-limit", "limits", "cpu"),
+    ("consul.hashicorp.com/sidecar-proxy-memory-request", "requests", "memory"),
+    ("consul.hashicorp.com/sidecar-proxy-memory-limit", "limits", "memory"),
+];
 /// Port of Envoy for connections of other proxies.
 pub const PORT: u16 = 20_000;
 
@@ -94,14 +101,18 @@ fn upstream(entry: &str) -> Option<Upstream> {
 /// # Errors
 /// Fails when the annotation names no port of the pod.
 pub fn service_port(pod: &Pod) -> Result<Option<i32>, String> {
-    let Some(text) = pod.annotations().get(SERVICE_PORT).map(|text| text.trim()) else { return Ok(None) };
+    pod.annotations().get(SERVICE_PORT).map(|text| port(pod, SERVICE_PORT, text.trim())).transpose()
+}
+
+/// Reads the number or name of a port in an annotation.
+pub(crate) fn port(pod: &Pod, annotation: &str, text: &str) -> Result<i32, String> {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
     let named = ports.find(|port| port.name.as_deref() == Some(text)).map(|port| port.container_port);
     let number = || text.parse::<u16>().ok().filter(|port| *port > 0).map(i32::from);
-    let port = named.or_else(number);
-    port.map(Some)
-        .ok_or_else(|| format!("annotation {SERVICE_PORT}: {text:?} is neither a number nor the name of a port"))
+    named
+        .or_else(number)
+        .ok_or_else(|| format!("annotation {annotation}: {text:?} is neither a number nor the name of a port"))
 }
 
 #[cfg(test)]

@@ -1,9 +1,12 @@
 //! Kubernetes Services and pods as instances in Consul's catalog, and the changes to apply. Pure functions.
 
+pub mod annotations;
 pub mod envoy;
+pub mod identity;
 pub mod node_access;
 pub mod pods;
 pub mod services;
+pub mod to_kubernetes;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -26,7 +26,8 @@ pub type NodeServices = BTreeMap<String, BTreeSet<String>>;
 /// Adds the services of proxies to those of their nodes. Pods that start have only a proxy.
 pub fn add_services(all: &mut NodeServices, instances: &Instances) {
     for instance in instances.values() {
-        let node = instance.meta.get(mesh_pod::KUBERNETES_NODE).filter(|node| !node.is_empty());
+        let node = [mesh_pod::KUBERNETES_NODE, mesh_pod::ENVOY_NODE].iter().find_map(|key| instance.meta.get(*key));
+        let node = node.filter(|node| !node.is_empty());
         if let (Some(node), Some(proxied)) = (node, &instance.proxy_for) {
             all.entry(node.clone()).or_default().insert(proxied.service.clone());
         }

@@ -3,12 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::core::v1::{Pod, PodSpec, Service};
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt as _;
-use model::{TextMap, mesh_pod};
+use model::{META_VALUE_MAX, TextMap, mesh_pod};
 use operator_api::MANAGER;
 
+use crate::annotations::{opts_out, plaintext_ports};
 use crate::envoy::{self, runs_envoy};
+use crate::identity::{Services, requested};
 use crate::services::FullList;
 use crate::{Instance, Instances, OWNER, ProxyFor};
 
@@ -18,40 +22,58 @@ pub const MESH: &str = "mesh";
 pub const NODE: &str = "kubernetes-pods";
 /// Label of the namespaces whose pods take part in the mesh.
 pub const LABEL: (&str, &str) = ("concord.dev/mesh", "enabled");
-/// Annotations with the service that a pod represents; the second one is that of consul-k8s.
-const SERVICE_NAMES: [&str; 2] = ["concord.dev/service-name", "consul.hashicorp.com/connect-service"];
 /// Annotation of mirror pods.
 const MIRROR: &str = "kubernetes.io/config.mirror";
-/// Labels with the name of an application, for pods without a service account of their own.
-const APPLICATION: [&str; 3] = ["app.kubernetes.io/name", "app", "k8s-app"];
+/// Maximum number of metadata values with addresses of Services. The node proxies do not know further addresses.
+const ADDRESS_LISTS_MAX: usize = 48;
 
-/// Returns the instances of all pods that take part in the mesh: those in these namespaces that run and have an address of their
-/// own. A pod that starts has only a proxy, without an address yet. One more instance names the namespaces.
+/// Returns the instances of the pods that have a service and a node. A pod that starts has only a proxy, without an address yet.
+/// Two more instances name the namespaces, and their pods that stay outside of the mesh.
 #[must_use]
-pub fn instances(pods: &[Arc<Pod>], list: &FullList, namespaces: &BTreeSet<String>) -> Instances {
-    let addresses = service_addresses(list);
-    let mut instances = Instances::from([(mesh_pod::NAMESPACES.to_owned(), participants(namespaces))]);
+pub fn instances(pods: &[Arc<Pod>], services: &Services, list: &FullList, namespaces: &BTreeSet<String>) -> Instances {
+    let routes = routes(list);
+    let mut members: BTreeSet<String> = namespaces.clone();
+    let mut instances = Instances::new();
     for pod in pods.iter().filter(|pod| pod.namespace().is_some_and(|namespace| namespaces.contains(&namespace))) {
-        let Some(found) = instance(pod, &addresses) else { continue };
         let uid = pod.uid().unwrap_or_default();
+        if is_excluded(pod) && !has_ended(pod) {
+            members.insert(format!("{}{uid}", mesh_pod::EXCLUDED));
+        }
+        let Some(found) = services.get(&uid).and_then(|service| instance(pod, service, &routes)) else { continue };
         instances.insert(proxy_id(&uid), proxy(pod, &found));
         if !found.address.is_empty() {
             instances.insert(uid, found);
         }
     }
+    for (name, tags) in [(mesh_pod::NAMESPACES, namespaces), (mesh_pod::MEMBERS, &members)] {
+        let (meta, tags) = ([(OWNER.to_owned(), MESH.to_owned())].into(), tags.iter().cloned().collect());
+        let list = Instance {
+            name: name.to_owned(),
+            address: String::new(),
+            port: 0,
+            tags,
+            meta,
+            ready: true,
+            proxy_for: None,
+        };
+        instances.insert(name.to_owned(), list);
+    }
     instances
 }
 
-fn participants(namespaces: &BTreeSet<String>) -> Instance {
-    Instance {
-        name: mesh_pod::NAMESPACES.to_owned(),
-        address: String::new(),
-        port: 0,
-        tags: namespaces.iter().cloned().collect(),
-        meta: [(OWNER.to_owned(), MESH.to_owned())].into(),
-        ready: true,
-        proxy_for: None,
-    }
+/// Returns whether a pod in a namespace of the mesh takes part in it.
+pub(crate) fn takes_part(pod: &Pod) -> bool {
+    let has_own_network = pod.spec.as_ref().is_some_and(|spec| spec.host_network != Some(true));
+    // A node creates mirror pods for its static pods, and chooses everything about them.
+    has_own_network && !pod.annotations().contains_key(MIRROR) && !is_excluded(pod) && !has_ended(pod)
+}
+
+fn is_excluded(pod: &Pod) -> bool {
+    opts_out(pod) || pod.labels().get("app.kubernetes.io/managed-by").is_some_and(|manager| manager == MANAGER)
+}
+
+fn has_ended(pod: &Pod) -> bool {
+    matches!(pod.status.as_ref().and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed"))
 }
 
 /// Returns the ID of a pod's proxy. With Envoy, the pod itself computes it.
@@ -67,8 +89,8 @@ fn proxy(pod: &Pod, instance: &Instance) -> Instance {
     proxy.name = format!("{service}-sidecar-proxy");
     let (address, upstreams) = if runs_envoy(pod) {
         proxy.port = envoy::PORT.into();
-        // The node proxy serves the pods of its node.
-        proxy.meta.remove(mesh_pod::KUBERNETES_NODE);
+        let node = proxy.meta.remove(mesh_pod::KUBERNETES_NODE).unwrap_or_default();
+        proxy.meta.insert(mesh_pod::ENVOY_NODE.to_owned(), node);
         // The annotation was checked when the pod was created, but may have been changed.
         ("127.0.0.1".to_owned(), envoy::upstreams(pod).unwrap_or_default())
     } else {
@@ -79,90 +101,155 @@ fn proxy(pod: &Pod, instance: &Instance) -> Instance {
     proxy
 }
 
-fn instance(pod: &Pod, addresses: &Addresses) -> Option<Instance> {
-    let (spec, status) = (pod.spec.as_ref()?, pod.status.as_ref()?);
-    let is_ours = pod.labels().get("app.kubernetes.io/managed-by").is_some_and(|manager| manager == MANAGER);
-    let has_ended = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
-    let node = spec.node_name.clone()?;
+fn instance(pod: &Pod, service: &str, routes: &Routes<'_>) -> Option<Instance> {
+    let (spec, status, namespace) = (pod.spec.as_ref()?, pod.status.as_ref()?, pod.namespace()?);
     let address = status.pod_ip.clone().unwrap_or_default();
-    if is_ours || is_mirror(pod) || has_ended || spec.host_network == Some(true) {
-        return None;
-    }
-    let behind = addresses.get(&address).map(Vec::as_slice).unwrap_or_default();
-    let port_of = || spec.containers.iter().flat_map(|container| container.ports.iter().flatten()).next();
-    let annotated = envoy::service_port(pod).unwrap_or_default();
-    let port = annotated
-        .or_else(|| behind.first().map(|(_, port)| *port))
-        .or_else(|| port_of().map(|port| port.container_port));
-    let text: Vec<String> = behind.iter().map(|(service, port)| format!("{service}={port}")).collect();
+    let routes = routes.get(&(namespace.clone(), address.clone())).map(Vec::as_slice).unwrap_or_default();
+    let text = |ports: BTreeSet<i32>| ports.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     let meta = [
-        (mesh_pod::KUBERNETES_NODE, node),
+        (mesh_pod::KUBERNETES_NODE, spec.node_name.clone()?),
         (mesh_pod::POD_UID, pod.uid()?),
-        (mesh_pod::SERVICE_ADDRESSES, text.join(",")),
+        (mesh_pod::PROBE_PORTS, text(probe_ports(spec))),
+        (mesh_pod::PLAINTEXT_PORTS, text(plaintext_ports(pod).unwrap_or_default().into_iter().collect())),
         (OWNER, MESH.to_owned()),
         ("external-source", "kubernetes".to_owned()),
-        ("external-k8s-ns", pod.namespace().unwrap_or_default()),
+        (mesh_pod::NAMESPACE, namespace),
         ("pod-name", pod.name_any()),
     ];
-    let meta: TextMap = meta.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
+    let meta: TextMap =
+        meta.into_iter().map(|(key, value)| (key.to_owned(), value)).chain(address_lists(routes)).collect();
     let conditions = status.conditions.iter().flatten();
     let ready = pod.metadata.deletion_timestamp.is_none()
         && conditions.into_iter().any(|condition| condition.type_ == "Ready" && condition.status == "True");
-    let port = i64::from(port.unwrap_or_default());
-    Some(Instance { name: service_name(pod), address, port, tags: Vec::new(), meta, ready, proxy_for: None })
+    let port = i64::from(service_port(pod, routes).unwrap_or_default());
+    Some(Instance { name: service.to_owned(), address, port, tags: Vec::new(), meta, ready, proxy_for: None })
 }
 
-/// Returns whether a node has created the pod for one of its static pods. The node chooses everything about it.
-#[must_use]
-pub fn is_mirror(pod: &Pod) -> bool {
-    pod.annotations().contains_key(MIRROR)
+/// Returns the port of a pod's service: that of the annotation, of the Service with the same name, of the oldest Service, or the
+/// first one of the pod. Another Service for the same pods does not change it.
+fn service_port(pod: &Pod, routes: &[Route<'_>]) -> Option<i32> {
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let declared = containers.flat_map(|container| container.ports.iter().flatten());
+    let declared: Vec<i32> =
+        declared.filter(|port| is_tcp(port.protocol.as_deref())).map(|port| port.container_port).collect();
+    let main = routes.iter().min_by_key(|route| {
+        let service = route.service;
+        let is_other = service.metadata.name.as_deref() != requested(pod);
+        let position = declared.iter().position(|port| *port == route.target).unwrap_or(usize::MAX);
+        (is_other, service.creation_timestamp(), route.position, position, service.name_any())
+    });
+    envoy::service_port(pod).unwrap_or_default().or(main.map(|route| route.target)).or(declared.first().copied())
 }
 
-/// Returns the service that a pod represents: the one in its annotation, its service account, or its application.
-#[must_use]
-pub fn service_name(pod: &Pod) -> String {
-    let annotation = SERVICE_NAMES.iter().find_map(|name| pod.annotations().get(*name).cloned());
-    let account = || {
-        let account = pod.spec.as_ref()?.service_account_name.clone();
-        account.filter(|account| !account.is_empty() && account != "default")
-    };
-    let application = || APPLICATION.iter().find_map(|name| pod.labels().get(*name).cloned());
-    annotation.or_else(account).or_else(application).unwrap_or_else(|| "default".to_owned())
-}
-
-/// Addresses of Services, as `ADDRESS:PORT`, with the port of the pod, by the address of the pod.
-type Addresses = BTreeMap<String, Vec<(String, i32)>>;
-
-fn service_addresses(list: &FullList) -> Addresses {
-    let services: BTreeMap<(Option<String>, String), &Service> =
-        list.services.iter().map(|service| ((service.namespace(), service.name_any()), &**service)).collect();
-    let mut addresses = Addresses::new();
-    for slice in &list.slices {
-        let Some(name) = slice.labels().get("kubernetes.io/service-name") else { continue };
-        let Some(spec) = services.get(&(slice.namespace(), name.clone())).and_then(|service| service.spec.as_ref())
-        else {
-            continue;
+/// Returns the ports that the kubelet calls, for probes and lifecycle hooks.
+fn probe_ports(spec: &PodSpec) -> BTreeSet<i32> {
+    let mut ports = BTreeSet::new();
+    for container in spec.containers.iter().chain(spec.init_containers.iter().flatten()) {
+        let number = |port: &IntOrString| match port {
+            IntOrString::Int(number) => Some(*number),
+            IntOrString::String(name) => {
+                let named = container.ports.iter().flatten().find(|port| port.name.as_ref() == Some(name));
+                named.map(|port| port.container_port).or_else(|| name.parse().ok())
+            }
         };
+        for probe in
+            [&container.startup_probe, &container.readiness_probe, &container.liveness_probe].into_iter().flatten()
+        {
+            ports.extend(probe.http_get.as_ref().and_then(|http| number(&http.port)));
+            ports.extend(probe.tcp_socket.as_ref().and_then(|tcp| number(&tcp.port)));
+            ports.extend(probe.grpc.as_ref().map(|grpc| grpc.port));
+        }
+        let hooks = container.lifecycle.iter().flat_map(|hooks| [&hooks.post_start, &hooks.pre_stop]).flatten();
+        ports.extend(hooks.filter_map(|hook| number(&hook.http_get.as_ref()?.port)));
+    }
+    ports
+}
+
+/// Returns the metadata with the addresses of the Services that send new connections to a pod.
+fn address_lists(routes: &[Route<'_>]) -> impl Iterator<Item = (String, String)> {
+    let entries: BTreeSet<&String> = routes.iter().filter_map(|route| route.entry.as_ref()).collect();
+    let mut lists = vec![String::new()];
+    for entry in entries {
+        match lists.last_mut().filter(|list| list.len() + 1 + entry.len() <= META_VALUE_MAX) {
+            Some(list) if list.is_empty() => list.push_str(entry),
+            Some(list) => list.extend([",", entry.as_str()]),
+            None => lists.push(entry.clone()),
+        }
+    }
+    lists.into_iter().take(ADDRESS_LISTS_MAX).enumerate().map(|(number, list)| match number {
+        0 => (mesh_pod::SERVICE_ADDRESSES.to_owned(), list),
+        _ => (format!("{}-{number}", mesh_pod::SERVICE_ADDRESSES), list),
+    })
+}
+
+/// A port of a Service that leads to a pod.
+struct Route<'a> {
+    service: &'a Service,
+    /// Position of the port in the Service.
+    position: usize,
+    /// Port of the pod.
+    target: i32,
+    /// Text for [`mesh_pod::SERVICE_ADDRESSES`], if the Service sends new connections to the pod.
+    entry: Option<String>,
+}
+
+/// Routes by the namespace of the Service and the address of the pod. A Service cannot affect pods of other namespaces.
+type Routes<'a> = BTreeMap<(String, String), Vec<Route<'a>>>;
+
+fn routes(list: &FullList) -> Routes<'_> {
+    let mut slices: BTreeMap<(Option<String>, Option<&String>), Vec<&EndpointSlice>> = BTreeMap::new();
+    for slice in &list.slices {
+        slices.entry((slice.namespace(), slice.labels().get("kubernetes.io/service-name"))).or_default().push(slice);
+    }
+    let mut routes = Routes::new();
+    for service in &list.services {
+        let Some(spec) = &service.spec else { continue };
         // Headless Services have none: their names lead to the addresses of the pods.
         let Some(address) = spec.cluster_ip.as_deref().filter(|address| !matches!(*address, "" | "None")) else {
             continue;
         };
-        for port in spec.ports.iter().flatten().filter(|port| port.protocol.as_deref().unwrap_or("TCP") == "TCP") {
-            let target =
-                slice.ports.iter().flatten().find(|target| {
-                    target.name.as_deref().unwrap_or_default() == port.name.as_deref().unwrap_or_default()
-                });
-            let Some(target) = target.and_then(|target| target.port) else { continue };
-            for pod in slice.endpoints.iter().filter_map(|endpoint| endpoint.addresses.first()) {
-                addresses.entry(pod.clone()).or_default().push((format!("{address}:{}", port.port), target));
+        let Some(slices) = slices.get(&(service.namespace(), service.metadata.name.as_ref())) else { continue };
+        let is_local = spec.internal_traffic_policy.as_deref() == Some("Local");
+        let sticky = if spec.session_affinity.as_deref() == Some("ClientIP") { mesh_pod::STICKY } else { "" };
+        let local = if is_local { mesh_pod::LOCAL } else { "" };
+        for (position, port) in
+            spec.ports.iter().flatten().enumerate().filter(|(_, port)| is_tcp(port.protocol.as_deref()))
+        {
+            for (pod, target, is_chosen) in endpoints(slices, port.name.as_deref().unwrap_or_default(), is_local) {
+                let entry = is_chosen.then(|| format!("{address}:{}={target}{sticky}{local}", port.port));
+                let key = (service.namespace().unwrap_or_default(), pod.to_owned());
+                routes.entry(key).or_default().push(Route { service, position, target, entry });
             }
         }
     }
-    for behind in addresses.values_mut() {
-        behind.sort();
-        behind.dedup();
+    routes
+}
+
+/// Returns the address and port of each endpoint of a Service's port, and whether it gets new connections. As with kube-proxy,
+/// the ready ones do, or without any those that still serve while they end. With `is_local`, this is decided for each node.
+fn endpoints<'a>(slices: &[&'a EndpointSlice], port: &str, is_local: bool) -> Vec<(&'a str, i32, bool)> {
+    let mut all = Vec::new();
+    for slice in slices {
+        let target = slice.ports.iter().flatten().find(|target| target.name.as_deref().unwrap_or_default() == port);
+        let Some(target) = target.and_then(|target| target.port) else { continue };
+        all.extend(
+            slice.endpoints.iter().map(|endpoint| (endpoint, target, endpoint.conditions.clone().unwrap_or_default())),
+        );
     }
-    addresses
+    let group = |endpoint: &'a Endpoint| endpoint.node_name.as_ref().filter(|_| is_local);
+    // The API defines that an unknown state counts as ready and serving.
+    let with_ready: BTreeSet<_> =
+        all.iter().filter(|(.., state)| state.ready != Some(false)).map(|(it, ..)| group(it)).collect();
+    let chosen = all.into_iter().filter_map(|(endpoint, target, state)| {
+        let is_ending = state.serving != Some(false) && state.terminating == Some(true);
+        let is_chosen = state.ready != Some(false) || is_ending && !with_ready.contains(&group(endpoint));
+        Some((endpoint.addresses.first()?.as_str(), target, is_chosen))
+    });
+    chosen.collect()
+}
+
+fn is_tcp(protocol: Option<&str>) -> bool {
+    protocol.is_none_or(|protocol| protocol == "TCP")
 }
 
 #[cfg(test)]
@@ -201,7 +288,85 @@ mod tests {
     }
 
     fn found(pods: &[Arc<Pod>]) -> Instances {
-        instances(pods, &list(), &BTreeSet::from(["shop".to_owned()]))
+        found_with(pods, &list())
+    }
+
+    fn found_with(pods: &[Arc<Pod>], list: &FullList) -> Instances {
+        let namespaces = BTreeSet::from(["shop".to_owned()]);
+        let identities = crate::identity::assign(pods, &namespaces, &[], &mut BTreeMap::new());
+        instances(pods, &identities.services, list, &namespaces)
+    }
+
+    /// Adds a Service with one port and its EndpointSlice.
+    fn add(list: &mut FullList, (namespace, name): (&str, &str), mut spec: Value, endpoints: &Value) {
+        spec["ports"] = json!([{"port": 1}]);
+        let metadata = json!({"name": name, "namespace": namespace, "labels": {"kubernetes.io/service-name": name}});
+        let slice =
+            json!({"metadata": metadata, "addressType": "IPv4", "endpoints": endpoints, "ports": [{"port": 9090}]});
+        list.services
+            .push(Arc::new(serde_json::from_value(json!({"metadata": metadata, "spec": spec})).expect("a Service")));
+        list.slices.push(Arc::new(serde_json::from_value(slice).expect("an EndpointSlice")));
+    }
+
+    #[test]
+    fn other_services_do_not_change_the_instance() {
+        let (pods, mut list) = ([pod("a", "10.0.0.1", &json!({}))], list());
+        let endpoints = json!([{"addresses": ["10.0.0.1"]}]);
+        add(&mut list, ("other", "api"), json!({"clusterIP": "10.96.0.1"}), &endpoints);
+        assert_eq!(found_with(&pods, &list), found(&pods));
+        for number in 0..100 {
+            add(
+                &mut list,
+                ("shop", &format!("a{number}")),
+                json!({"clusterIP": format!("10.95.0.{number}")}),
+                &endpoints,
+            );
+        }
+        let instance = &found_with(&pods, &list)["a"];
+        assert_eq!(instance.port, 8080);
+        assert_eq!(model::validate_meta(&instance.meta), Ok(()));
+        assert_eq!(instance.meta.values().map(|list| list.matches('=').count()).sum::<usize>(), 101);
+    }
+
+    #[test]
+    fn services_choose_the_same_endpoints_as_kube_proxy() {
+        let (ready, unready) = (json!({"ready": true}), json!({"ready": false, "serving": false}));
+        let ending = json!({"ready": false, "serving": true, "terminating": true});
+        for (own, other, policy, expected) in [
+            (&ready, &ready, "Cluster", "10.96.0.1:1=9090/sticky"),
+            (&unready, &unready, "Cluster", ""),
+            (&ending, &ready, "Cluster", ""),
+            (&ending, &unready, "Cluster", "10.96.0.1:1=9090/sticky"),
+            (&ending, &ready, "Local", "10.96.0.1:1=9090/sticky/local"),
+        ] {
+            let mut list = FullList { services: Vec::new(), slices: Vec::new() };
+            let endpoints = json!([
+                {"addresses": ["10.0.0.1"], "nodeName": "n1", "conditions": own},
+                {"addresses": ["10.0.0.2"], "nodeName": "n2", "conditions": other},
+            ]);
+            let spec =
+                json!({"clusterIP": "10.96.0.1", "sessionAffinity": "ClientIP", "internalTrafficPolicy": policy});
+            add(&mut list, ("shop", "api"), spec, &endpoints);
+            let instance = &found_with(&[pod("a", "10.0.0.1", &json!({}))], &list)["a"];
+            assert_eq!(
+                (&*instance.meta[mesh_pod::SERVICE_ADDRESSES], instance.port),
+                (expected, 9090),
+                "{own} {other}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_kubelet_calls_the_ports_of_probes_and_hooks() {
+        let containers = json!([{
+            "name": "c", "ports": [{"name": "health", "containerPort": 81}, {"containerPort": 7000}],
+            "readinessProbe": {"httpGet": {"port": "health"}}, "livenessProbe": {"grpc": {"port": 82}},
+            "lifecycle": {"preStop": {"httpGet": {"port": 83}}},
+        }]);
+        let sidecars = json!([{"name": "s", "startupProbe": {"tcpSocket": {"port": 84}}}]);
+        let found =
+            found(&[pod("a", "10.0.0.1", &json!({"/spec/containers": containers, "/spec/initContainers": sidecars}))]);
+        assert_eq!(found["a-sidecar-proxy"].meta[mesh_pod::PROBE_PORTS], "81,82,83,84");
     }
 
     #[test]
@@ -219,14 +384,14 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_with_envoy_is_left_to_it() {
+    fn envoy_is_the_proxy_of_its_pod() {
         let annotations = json!({
             envoy::RUNS_ENVOY.0: envoy::RUNS_ENVOY.1, envoy::UPSTREAMS: "db:5432", envoy::SERVICE_PORT: "7000",
         });
         let found = found(&[pod("a", "10.0.0.1", &json!({"/metadata/annotations": annotations}))]);
         let proxy = &found["a-sidecar-proxy"];
         assert_eq!((found["a"].port, proxy.port), (7000, envoy::PORT.into()));
-        assert!(!proxy.meta.contains_key(mesh_pod::KUBERNETES_NODE), "no node proxy serves it");
+        assert_eq!((proxy.meta.get(mesh_pod::KUBERNETES_NODE), &*proxy.meta[mesh_pod::ENVOY_NODE]), (None, "n1"));
         let registered = proxy.proxy_for.as_ref().expect("a proxy");
         assert_eq!((registered.address.as_str(), registered.port), ("127.0.0.1", 7000));
         let service = crate::registration(NODE, "a-sidecar-proxy", proxy).service.expect("a service");
@@ -241,14 +406,14 @@ mod tests {
         assert_eq!(name(json!({"/spec/serviceAccountName": "billing"})), "billing");
         let annotated = json!({"/spec/serviceAccountName": "billing", "/metadata/annotations": {"concord.dev/service-name": "pay"}});
         assert_eq!(name(annotated), "pay");
-        assert_eq!(name(json!({"/metadata/labels": {}})), "default");
+        assert_eq!(name(json!({"/metadata/labels": {}})), "default__shop");
         assert_eq!(found(&[pod("a", "10.0.0.9", &json!({}))])["a"].port, 7000, "the first port of a container");
     }
 
     #[test]
     fn a_pod_that_starts_has_only_a_proxy() {
         let found = found(&[pod("a", "", &json!({"/status/conditions": []}))]);
-        assert_eq!(found.keys().collect::<Vec<_>>(), ["a-sidecar-proxy", "kubernetes-mesh"]);
+        assert_eq!(found.keys().collect::<Vec<_>>(), ["a-sidecar-proxy", "kubernetes-mesh", "kubernetes-mesh-members"]);
         assert!(!found["a-sidecar-proxy"].ready);
         assert_eq!(found["kubernetes-mesh"].tags, ["shop"]);
     }
@@ -265,10 +430,13 @@ mod tests {
         ] {
             assert_eq!(
                 found(&[pod("a", "10.0.0.1", &more)]).into_keys().collect::<Vec<_>>(),
-                ["kubernetes-mesh"],
+                ["kubernetes-mesh", "kubernetes-mesh-members"],
                 "{more}"
             );
         }
+        let excluded = pod("a", "10.0.0.1", &json!({"/metadata/annotations": {"concord.dev/proxy": "none"}}));
+        let excluded = found(&[excluded]);
+        assert_eq!((excluded.len(), excluded[mesh_pod::MEMBERS].tags.join(" ")), (2, "excluded/a shop".to_owned()));
         let ending = pod("a", "10.0.0.1", &json!({"/metadata/deletionTimestamp": "2026-01-01T00:00:00Z"}));
         assert!(!found(&[ending])["a"].ready, "a pod that ends gets no new connections");
     }

@@ -48,7 +48,7 @@ pub use federation::{Federation, OtherCluster};
 pub use intention::ConsulIntention;
 pub use kv::ConsulKV;
 pub use lifecycle::{DeletionPolicy, Disruption, Metrics, Monitor, Recovery, Replace, Strategy, Update};
-pub use mesh::{Cni, Mesh, Plaintext, pod_names};
+pub use mesh::{Cni, Mesh, MeshService, Plaintext, pod_names};
 pub use operation::ConsulOperation;
 pub use pod_template::PodTemplate;
 pub use resources::{Amount, Quantity, Resources, Toleration};

@@ -7,12 +7,14 @@ use kube::ResourceExt as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Resources;
+
 /// Service mesh for pods. It needs no container in the pods and no restart.
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Mesh {
     /// Connects the pods in all namespaces with the label `concord.dev/mesh=enabled` with mutual TLS, and enforces
-    /// intentions. Runs a privileged pod on each node.
+    /// intentions. Runs a privileged pod on each node. Needs a trusted namespace.
     pub enabled: bool,
     /// Connections to these pods from outside of the mesh. They are not encrypted and not checked.
     pub plaintext: Plaintext,
@@ -20,12 +22,43 @@ pub struct Mesh {
     pub cni: Cni,
     /// Container image of Envoy, for pods with the annotation `concord.dev/proxy: envoy`.
     pub envoy_image: String,
+    /// Owners of service names. Any other name belongs to the namespace and ServiceAccount that uses it first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<MeshService>,
+    /// Priority class of the node proxies; empty for none.
+    pub priority_class_name: String,
+    /// Resource requests and limits of each node proxy.
+    pub resources: Resources,
+    /// Resource requests and limits of the privileged helper of each node proxy.
+    pub helper_resources: Resources,
+}
+
+/// Owners of a service name in the mesh.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct MeshService {
+    /// Name of the service.
+    #[schemars(length(min = 1, max = 63))]
+    pub name: String,
+    /// ServiceAccounts whose pods can use the name, as `NAMESPACE/NAME` or `NAMESPACE/*`. If empty, no pod can.
+    #[serde(default)]
+    #[schemars(inner(regex(pattern = r"^[a-z0-9-]+/([a-z0-9.-]+|\*)$")))]
+    pub service_accounts: Vec<String>,
 }
 
 impl Default for Mesh {
     fn default() -> Self {
         let envoy_image = format!("docker.io/envoyproxy/envoy:distroless-v{}", model::ENVOY_VERSION);
-        Self { enabled: false, plaintext: Plaintext::default(), cni: Cni::default(), envoy_image }
+        Self {
+            enabled: false,
+            plaintext: Plaintext::default(),
+            cni: Cni::default(),
+            envoy_image,
+            services: Vec::new(),
+            priority_class_name: "system-node-critical".to_owned(),
+            resources: Resources::default(),
+            helper_resources: Resources::default(),
+        }
     }
 }
 
@@ -57,7 +90,7 @@ pub enum Plaintext {
     /// They reach the pods.
     #[default]
     Allowed,
-    /// They are refused, except those from the node of the pod, such as kubelet probes.
+    /// They are refused, except kubelet probes and those to the ports in the pod's annotation `concord.dev/plaintext-ports`.
     Refused,
 }
 

@@ -62,7 +62,12 @@ impl Names {
         format!("{}-client", self.cluster)
     }
 
-    /// Returns the name of the node proxies' DaemonSet and ServiceAccount.
+    /// Returns the name of the ConfigMap with the owners of the services in the mesh.
+    pub fn mesh_owners(&self) -> String {
+        format!("{}-mesh-owners", self.cluster)
+    }
+
+    /// Returns the name of the node proxies' DaemonSet, Service and ServiceAccount.
     pub fn mesh(&self) -> String {
         format!("{}-mesh", self.cluster)
     }

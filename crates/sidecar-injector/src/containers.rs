@@ -2,8 +2,9 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use kubernetes_catalog::envoy::{RUNS_ENVOY, service_port, upstreams};
-use kubernetes_catalog::pods::{NODE, proxy_id, service_name};
+use kubernetes_catalog::envoy::{RESOURCES, RUNS_ENVOY, service_port, upstreams};
+use kubernetes_catalog::identity::requested;
+use kubernetes_catalog::pods::{NODE, proxy_id};
 use serde_json::{Value as Json, json};
 
 use crate::tokens;
@@ -53,6 +54,9 @@ pub(crate) fn patch(object: &Json, id: &str, settings: &InjectorSettings) -> Res
     let pod: Pod = serde_json::from_value(object.clone()).map_err(|error| format!("cannot read the pod: {error}"))?;
     check(&pod)?;
     let mut init = vec![bootstrap(settings), envoy(settings)];
+    for container in &mut init {
+        set_resources(container, &pod);
+    }
     init.extend(object["spec"]["initContainers"].as_array().into_iter().flatten().cloned());
     let mut volumes = object["spec"]["volumes"].as_array().cloned().unwrap_or_default();
     // The configuration may contain a token.
@@ -72,9 +76,21 @@ pub(crate) fn patch(object: &Json, id: &str, settings: &InjectorSettings) -> Res
     ]))
 }
 
+/// Applies the pod's annotations for resources. Quotas require limits for all containers.
+fn set_resources(container: &mut Json, pod: &Pod) {
+    // Limits come first: they remove the default request, which can be higher.
+    for (annotation, field, resource) in RESOURCES.iter().rev() {
+        let Some(quantity) = pod.annotations().get(*annotation) else { continue };
+        if let Some(requests) = container["resources"]["requests"].as_object_mut() {
+            requests.remove(*resource);
+        }
+        container["resources"][*field][*resource] = quantity.as_str().into();
+    }
+}
+
 fn check(pod: &Pod) -> Result<(), String> {
     let spec = pod.spec.as_ref().ok_or("the pod has no spec")?;
-    let service = service_name(pod);
+    let service = requested(pod).unwrap_or_default();
     if spec.host_network == Some(true) {
         return Err("pods with hostNetwork cannot run Envoy: remove the annotation".to_owned());
     }
@@ -204,6 +220,17 @@ mod tests {
         assert!(!without_acl.to_string().contains("token"), "{without_acl}");
         let annotations = value("/metadata/annotations");
         assert_eq!((&annotations[UPSTREAMS], &annotations[RUNS_ENVOY.0]), (&json!("api:1234"), &json!("envoy")));
+    }
+
+    #[test]
+    fn annotations_set_the_resources() {
+        let mut pod = pod();
+        for (name, value) in [("cpu-request", "50m"), ("cpu-limit", "1"), ("memory-limit", "32Mi")] {
+            pod["metadata"]["annotations"][format!("consul.hashicorp.com/sidecar-proxy-{name}")] = value.into();
+        }
+        let patch = patch(&pod, "7", &settings()).expect("a patch");
+        let expected = json!({"requests": {"cpu": "50m"}, "limits": {"cpu": "1", "memory": "32Mi"}});
+        assert_eq!(patch[2]["value"][1]["resources"], expected);
     }
 
     /// Checks that each field exists in the typed object, which would silently drop a misspelled one.

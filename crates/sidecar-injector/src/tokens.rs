@@ -2,14 +2,14 @@
 //!
 //! The webhook chooses the name of a Secret, which the pod waits for. The operator creates it once the pod exists.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use client::QueryOptions;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, PostParams};
 use kube::{Resource as _, ResourceExt as _};
-use kubernetes_catalog::pods::{is_mirror, service_name};
+use kubernetes_catalog::identity::Services;
 use model::Json;
 use serde_json::json;
 
@@ -28,27 +28,33 @@ pub struct AclServers<'a> {
     pub primary_datacenter: &'a str,
 }
 
-/// Creates the tokens of new pods, and deletes those of pods that are gone.
+/// Creates the tokens of new pods, and deletes those of pods that are gone or have another service now. Returns the UIDs of the
+/// pods whose token cannot be created, with the reasons.
 ///
 /// # Errors
-/// Fails when a token or Secret cannot be read or written; the text names the first one. The others are still processed.
-pub async fn synchronize(kube: &kube::Client, servers: &AclServers<'_>, pods: &[Arc<Pod>]) -> Result<(), String> {
+/// Fails when the tokens cannot be listed or deleted.
+pub async fn synchronize(
+    kube: &kube::Client,
+    servers: &AclServers<'_>,
+    pods: &[Arc<Pod>],
+    services: &Services,
+) -> Result<Vec<(String, String)>, String> {
     let dc = servers.primary_datacenter;
     let options = QueryOptions { consistent: true, datacenter: dc.to_owned(), ..QueryOptions::default() };
     let list = servers.consul.acl_read(&["tokens"], &[], &options).await;
     let list = list.map_err(|error| format!("cannot list the ACL tokens: {error}"))?;
-    let (new, gone) = changes(pods, &list, &description(servers.datacenter));
-    let mut result = Ok(());
-    for pod in new {
-        let created = create(kube, servers, pod).await;
-        let pod = pod.name_any();
-        result = result.and(created.map_err(|cause| format!("cannot create the ACL token of the pod {pod}: {cause}")));
-    }
+    let (new, gone) = changes(pods, services, &list, &description(servers.datacenter));
     for accessor in gone {
         let deleted = servers.consul.acl_delete(&["token", &accessor], dc).await;
-        result = result.and(deleted.map_err(|error| format!("cannot delete the ACL token {accessor}: {error}")));
+        deleted.map_err(|error| format!("cannot delete the ACL token {accessor}: {error}"))?;
     }
-    result
+    let mut failures = Vec::new();
+    for (pod, service) in new {
+        if let Err(cause) = create(kube, servers, pod, service).await {
+            failures.push((pod.uid().unwrap_or_default(), format!("cannot create the ACL token for Envoy: {cause}")));
+        }
+    }
+    Ok(failures)
 }
 
 /// Returns the prefix of the description that identifies the tokens of a datacenter.
@@ -56,26 +62,35 @@ fn description(datacenter: &str) -> String {
     format!("Envoy in datacenter {datacenter}, pod ")
 }
 
-/// Returns the pods without a token, and the accessors of tokens without a pod. The accessor of a token is the UID of its pod.
-fn changes<'a>(pods: &'a [Arc<Pod>], tokens: &Json, description: &str) -> (Vec<&'a Pod>, Vec<String>) {
-    let has_ended = |pod: &Pod| {
-        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-        matches!(phase, Some("Succeeded" | "Failed"))
-    };
-    let pods = pods.iter().map(|pod| &**pod);
-    let is_wanted = |pod: &&Pod| pod.annotations().contains_key(SECRET) && !is_mirror(pod) && !has_ended(pod);
-    let wanted: Vec<&Pod> = pods.filter(is_wanted).collect();
+/// Returns the pods without a token for their service, and the accessors of other tokens. The accessor of a token is the UID of
+/// its pod.
+fn changes<'a>(
+    pods: &'a [Arc<Pod>],
+    services: &'a Services,
+    tokens: &Json,
+    description: &str,
+) -> (Vec<(&'a Pod, &'a str)>, Vec<String>) {
+    let mut new = BTreeMap::new();
+    for pod in pods.iter().filter(|pod| pod.annotations().contains_key(SECRET)) {
+        if let Some((uid, service)) = pod.uid().and_then(|uid| services.get_key_value(&uid)) {
+            new.insert(uid.as_str(), (&**pod, service.as_str()));
+        }
+    }
     let is_ours = |token: &&Json| token["Description"].as_str().is_some_and(|text| text.starts_with(description));
-    let present = tokens.as_array().into_iter().flatten().filter(is_ours);
-    let present: BTreeSet<&str> = present.filter_map(|token| token["AccessorID"].as_str()).collect();
-    let uids: BTreeSet<String> = wanted.iter().filter_map(|pod| pod.uid()).collect();
-    let gone = present.iter().filter(|accessor| !uids.contains(**accessor)).map(|accessor| (*accessor).to_owned());
-    let gone = gone.collect();
-    (wanted.into_iter().filter(|pod| pod.uid().is_some_and(|uid| !present.contains(&*uid))).collect(), gone)
+    let mut gone = Vec::new();
+    for token in tokens.as_array().into_iter().flatten().filter(is_ours) {
+        let accessor = token["AccessorID"].as_str().unwrap_or_default();
+        if new.get(accessor).is_some_and(|(_, service)| token["ServiceIdentities"][0]["ServiceName"] == *service) {
+            new.remove(accessor);
+        } else {
+            gone.push(accessor.to_owned());
+        }
+    }
+    (new.into_values().collect(), gone)
 }
 
 /// Creates the Secret, then the token. So a token always has its Secret, even if the operator was interrupted.
-async fn create(kube: &kube::Client, servers: &AclServers<'_>, pod: &Pod) -> Result<(), String> {
+async fn create(kube: &kube::Client, servers: &AclServers<'_>, pod: &Pod, service: &str) -> Result<(), String> {
     let (name, namespace) = (&pod.annotations()[SECRET], pod.namespace().unwrap_or_default());
     let secrets: Api<Secret> = Api::namespaced(kube.clone(), &namespace);
     let token = uuid::Uuid::new_v4().to_string();
@@ -101,7 +116,7 @@ async fn create(kube: &kube::Client, servers: &AclServers<'_>, pod: &Pod) -> Res
         "AccessorID": pod.uid(),
         "SecretID": token,
         "Description": format!("{}{namespace}/{}", description(servers.datacenter), pod.name_any()),
-        "ServiceIdentities": [{"ServiceName": service_name(pod)}],
+        "ServiceIdentities": [{"ServiceName": service}],
     });
     let created = servers.consul.acl_put(&["token"], &body, servers.primary_datacenter).await;
     created.map(drop).map_err(|error| error.to_string())
@@ -113,34 +128,26 @@ mod tests {
 
     #[test]
     fn tokens_follow_their_pods() {
-        let pod = |uid: &str, annotation: &str, phase: &str| {
+        let pod = |uid: &str, annotation: &str| {
             let metadata = json!({"name": uid, "uid": uid, "annotations": {annotation: "s"}});
-            Arc::new(
-                serde_json::from_value::<Pod>(json!({"metadata": metadata, "status": {"phase": phase}}))
-                    .expect("a Pod"),
-            )
+            Arc::new(serde_json::from_value::<Pod>(json!({"metadata": metadata})).expect("a Pod"))
         };
-        let mut static_pod = (*pod("static", SECRET, "Running")).clone();
-        static_pod.annotations_mut().insert("kubernetes.io/config.mirror".to_owned(), String::new());
-        let static_pod = Arc::new(static_pod);
-        let pods = [
-            pod("new", SECRET, "Pending"),
-            pod("old", SECRET, "Running"),
-            pod("ended", SECRET, "Succeeded"),
-            pod("without-envoy", "x", "Running"),
-            static_pod,
-        ];
-        let token = |accessor: &str, text: &str| json!({"AccessorID": accessor, "Description": text});
+        let pods =
+            [pod("new", SECRET), pod("old", SECRET), pod("renamed", SECRET), pod("ended", SECRET), pod("plain", "x")];
+        let services = [("new", "web"), ("old", "web"), ("renamed", "api"), ("plain", "web")];
+        let services = services.map(|(uid, service)| (uid.to_owned(), service.to_owned())).into();
+        let token = |accessor: &str, text: &str| json!({"AccessorID": accessor, "Description": text, "ServiceIdentities": [{"ServiceName": "web"}]});
         let ours = |accessor: &str| token(accessor, &format!("{}shop/web", description("dc1")));
         let tokens = json!([
             ours("old"),
+            ours("renamed"),
             ours("ended"),
             ours("deleted"),
             token("another", "of a user"),
             token("remote", &format!("{}shop/web", description("dc2"))),
         ]);
-        let (new, gone) = changes(&pods, &tokens, &description("dc1"));
-        assert_eq!(new.iter().map(|pod| pod.name_any()).collect::<Vec<_>>(), ["new"]);
-        assert_eq!(gone, ["deleted", "ended"]);
+        let (new, gone) = changes(&pods, &services, &tokens, &description("dc1"));
+        assert_eq!(new.iter().map(|(pod, _)| pod.name_any()).collect::<Vec<_>>(), ["new", "renamed"]);
+        assert_eq!(gone, ["renamed", "ended", "deleted"]);
     }
 }

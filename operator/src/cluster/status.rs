@@ -1,5 +1,6 @@
 //! Status of a cluster, derived from the observed state. Pure: the time is an argument.
 
+use operator_access::mesh;
 use operator_api::names::{Names, PORT_HTTP};
 use operator_api::status::Endpoints;
 use operator_api::{Condition, ConsulCluster, ConsulClusterStatus, CoreDnsMode, ServerStatus, TlsMode};
@@ -11,6 +12,8 @@ use super::plan::{Plan, PlanState, is_lost, time_text};
 /// Results of a reconciliation, besides the observed state and the decisions.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
+    /// Reason why the cluster may not have what its spec requests.
+    pub not_permitted: Option<String>,
     /// Reasons why the spec cannot be applied; empty if it can.
     pub problems: Vec<String>,
     /// Objects that the API server refuses, with its message.
@@ -180,6 +183,7 @@ impl StatusInputs<'_> {
         if let Some(since) = &self.outcome.gossip_since {
             verdicts.push(("GossipEncrypted", (true, "KeyInUse", format!("since {since}"))));
         }
+        verdicts.extend(self.mesh_secure().map(|verdict| (mesh::CONDITION, verdict)));
         if let Some(primary) = &spec.federation.primary_datacenter {
             verdicts.push(("PrimaryReachable", self.reaches(primary)));
         }
@@ -200,6 +204,18 @@ impl StatusInputs<'_> {
         }
         let old = self.cluster.status.as_ref().map(|status| status.conditions.clone()).unwrap_or_default();
         verdicts.into_iter().map(|(type_, verdict)| condition(self.cluster, type_, verdict, &old, now)).collect()
+    }
+
+    /// Returns whether intentions can be bypassed; `None` unless the cluster has the mesh.
+    fn mesh_secure(&self) -> Option<ConditionUpdate> {
+        if self.outcome.not_permitted.is_some() || !mesh::reserves(self.cluster) {
+            return None;
+        }
+        let (reasons, messages): (Vec<_>, Vec<_>) = mesh::gaps(&self.cluster.spec).into_iter().unzip();
+        Some(match reasons.first() {
+            Some(reason) => (false, *reason, format!("the mesh is not secure: {}", messages.join("; "))),
+            None => (true, "Enforced", "callers need a certificate and an intention".to_owned()),
+        })
     }
 
     fn available(&self) -> ConditionUpdate {
@@ -245,6 +261,9 @@ impl StatusInputs<'_> {
     }
 
     fn stalled(&self) -> ConditionUpdate {
+        if let Some(message) = &self.outcome.not_permitted {
+            return (true, "NotPermitted", message.clone());
+        }
         if !self.outcome.problems.is_empty() {
             return (true, "InvalidSpec", self.outcome.problems.join("; "));
         }
@@ -263,6 +282,9 @@ impl StatusInputs<'_> {
         let replicas = spec.server.replicas;
         let (voters, well) = (observed.voters(), observed.healthy_count());
         let as_many = |count: usize| i32::try_from(count).is_ok_and(|count| count == replicas);
+        if let Some(message) = &outcome.not_permitted {
+            return (false, "NotPermitted", message.clone());
+        }
         if spec.hibernate {
             return (false, "Hibernated", "spec.hibernate is set".to_owned());
         }
@@ -308,7 +330,9 @@ impl StatusInputs<'_> {
                 return (false, reason, message.clone());
             }
         }
-        (true, "ClusterHealthy", format!("leader {leader}, {voters}/{replicas} voters"))
+        let is_open = self.mesh_secure().is_some_and(|(is_secure, ..)| !is_secure);
+        let warning = if is_open { "; the mesh is not secure, see the condition MeshSecure" } else { "" };
+        (true, "ClusterHealthy", format!("leader {leader}, {voters}/{replicas} voters{warning}"))
     }
 
     fn phase(&self, conditions: &[Condition]) -> &'static str {
@@ -320,7 +344,7 @@ impl StatusInputs<'_> {
         match operation {
             _ if is("Paused") => "Paused",
             _ if is("Hibernated") => "Hibernated",
-            _ if !self.outcome.problems.is_empty() => "Failed",
+            _ if !self.outcome.problems.is_empty() || self.outcome.not_permitted.is_some() => "Failed",
             _ if !self.outcome.refused.is_empty() && !self.memory.bootstrapped => "Failed",
             Some("RecoverQuorum") => "Recovering",
             _ if is("QuorumLost") => "QuorumLost",

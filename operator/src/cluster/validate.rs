@@ -26,8 +26,13 @@ pub fn validate(cluster: &ConsulCluster) -> Vec<String> {
             problems.push(format!("spec.{field}.extraConfig.{key} is set by the operator itself"));
         }
     }
-    for (field, resources) in [("server", &spec.server.resources), ("client", &spec.client.resources)] {
-        problems.extend(resources.problems().iter().map(|text| format!("spec.{field}.resources.{text}")));
+    for (field, resources) in [
+        ("server.resources", &spec.server.resources),
+        ("client.resources", &spec.client.resources),
+        ("mesh.resources", &spec.mesh.resources),
+        ("mesh.helperResources", &spec.mesh.helper_resources),
+    ] {
+        problems.extend(resources.problems().iter().map(|text| format!("spec.{field}.{text}")));
     }
     if problems.is_empty() && spec.version.is_none() && spec.image.digest.is_none() {
         // Another version of the agent may support other settings and validates them itself.

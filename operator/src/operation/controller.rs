@@ -52,7 +52,7 @@ async fn reconcile(operation: Arc<ConsulOperation>, resources: Arc<ResourceConte
     }
     let started = new.started_at.parse().map_or(now.as_second(), |time: Timestamp| time.as_second());
     let namespace = operation.namespace().unwrap_or_default();
-    let consul = access::connect(&operation.spec.cluster, &resources.client, &namespace).await;
+    let consul = access::connect(&operation.spec.cluster, &resources, &namespace).await;
     let seen = match &consul {
         Ok(consul) => {
             let seen = view(&resources, &operation, consul, now.as_second()).await;
@@ -72,6 +72,7 @@ async fn reconcile(operation: Arc<ConsulOperation>, resources: Arc<ResourceConte
             let target = spec.target.as_deref();
             next(&OperationRequest { action: spec.action, target, leader_before, started, has_acted }, view)
         }
+        Err(text) if matches!(consul, Err(access::AccessError::NotPermitted(_))) => Next::Fail(text.clone()),
         Err(text) => Next::Wait(text.clone()),
     };
     if operation.spec.action != Action::Restart && now.as_second() - started > TRY_SECONDS_MAX {

@@ -6,9 +6,12 @@ use client::Client;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, ListParams};
 use model::Token;
+use operator_access::NotPermitted;
 use operator_api::names::{Names, PORT_HTTP};
 use operator_api::{ClusterRef, ConsulCluster};
 use thiserror::Error;
+
+use super::ResourceContext;
 
 /// Timeout of a request.
 const CALL_MAX: Duration = Duration::from_secs(10);
@@ -16,6 +19,9 @@ const CALL_MAX: Duration = Duration::from_secs(10);
 /// Reason why a Consul cluster is not accessible.
 #[derive(Debug, Error)]
 pub enum AccessError {
+    /// The namespace may not choose the address.
+    #[error(transparent)]
+    NotPermitted(#[from] NotPermitted),
     /// The ConsulCluster does not exist.
     #[error("there is no ConsulCluster {0} in this namespace")]
     NoCluster(String),
@@ -36,8 +42,14 @@ pub enum AccessError {
 /// Connects to a cluster.
 ///
 /// # Errors
-/// Fails when no server is ready or the token is missing.
-pub async fn connect(cluster: &ClusterRef, kube: &kube::Client, namespace: &str) -> Result<Client, AccessError> {
+/// Fails when the namespace may not use the cluster, no server is ready or the token is missing.
+pub async fn connect(
+    cluster: &ClusterRef,
+    resources: &ResourceContext,
+    namespace: &str,
+) -> Result<Client, AccessError> {
+    resources.trust.check_reference(namespace, cluster)?;
+    let kube = &resources.client;
     let address = match &cluster.name {
         Some(name) => server_address(kube, namespace, name).await?,
         None => cluster.address.clone().unwrap_or_default(),

@@ -16,6 +16,7 @@ use kube::runtime::controller::Action as Requeue;
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use kube::runtime::reflector::Store;
 use kube::{Client, Resource, ResourceExt};
+use operator_access::Trust;
 use operator_api::names::MANAGER;
 use operator_api::{ClusterRef, ConsulCluster};
 use serde::Serialize;
@@ -23,6 +24,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::applied::Applied;
+use crate::scope::Scope;
 use crate::{finalizers, shutdown};
 
 /// Retry interval after a failure.
@@ -102,6 +104,8 @@ pub struct ResourceContext {
     pub image: String,
     /// The only namespace to watch; all if absent.
     pub namespace: Option<String>,
+    /// Namespaces that may affect others.
+    pub trust: Trust,
     /// Objects that were applied.
     pub applied: Applied,
     recorder: Recorder,
@@ -109,13 +113,14 @@ pub struct ResourceContext {
 
 impl ResourceContext {
     /// Creates a context that publishes events as the operator.
-    pub fn new(client: Client, image: String, namespace: Option<String>) -> Self {
+    pub fn new(client: Client, scope: Scope) -> Self {
         let reporter = Reporter { controller: MANAGER.to_owned(), instance: std::env::var("HOSTNAME").ok() };
         Self {
             recorder: Recorder::new(client.clone(), reporter),
             client,
-            image,
-            namespace,
+            image: scope.defaults.image,
+            namespace: scope.namespace,
+            trust: scope.trust,
             applied: Applied::default(),
         }
     }

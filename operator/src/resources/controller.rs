@@ -8,6 +8,7 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 use kube::runtime::controller::Action as Requeue;
 use kube::runtime::events::EventType;
+use kube::runtime::reflector::Store;
 use kube::runtime::{Controller, watcher};
 use operator_api::{DeclaredStatus, Deletion};
 use thiserror::Error;
@@ -16,7 +17,7 @@ use super::access::{AccessError, connect};
 use super::conditions::{ConditionUpdate, condition};
 use super::context::{REQUEUE_FAILED, ResourceContext, deleted_since, run_controller};
 use super::desired::{Decision, DesiredObject, decide};
-use super::objects::{self, DesiredState, LiveObject};
+use super::objects::{self, LiveObject, ObjectLocation};
 use super::secrets::{Input, Prerequisite, PrerequisiteError, resolve};
 
 /// Finalizer that keeps an object until it is deleted in Consul.
@@ -30,6 +31,9 @@ enum SyncError {
     /// The spec is invalid; a retry does not help.
     #[error("{0}")]
     Spec(String),
+    /// Another resource manages the same object.
+    #[error("{0} already manages this object in Consul; delete one of the two resources")]
+    Conflict(String),
     #[error(transparent)]
     Prerequisite(#[from] PrerequisiteError),
     #[error(transparent)]
@@ -44,6 +48,8 @@ impl SyncError {
     fn verdict(&self) -> ConditionUpdate {
         let reason = match self {
             Self::Spec(_) => "InvalidSpec",
+            Self::Conflict(_) => "Conflict",
+            Self::Access(AccessError::NotPermitted(_)) => "NotPermitted",
             Self::Prerequisite(_) => "MissingInput",
             Self::Consul(error) if error.status().is_some() => "Refused",
             Self::Access(_) | Self::Consul(_) => "Unreachable",
@@ -53,22 +59,37 @@ impl SyncError {
     }
 }
 
+/// Shared state of the controller for one kind.
+struct Context<K: DesiredObject> {
+    resources: Arc<ResourceContext>,
+    all: Store<K>,
+}
+
 /// Runs the controller for one kind until the program is stopped.
 pub(super) async fn run<K: DesiredObject>(resources: Arc<ResourceContext>) {
     let controller = Controller::new(resources.watched::<K>(), watcher::Config::default());
-    run_controller(controller, reconcile::<K>, resources).await;
+    let context = Context { resources, all: controller.store() };
+    run_controller(controller, reconcile::<K>, Arc::new(context)).await;
 }
 
-async fn reconcile<K: DesiredObject>(object: Arc<K>, resources: Arc<ResourceContext>) -> kube::Result<Requeue> {
+async fn reconcile<K: DesiredObject>(object: Arc<K>, context: Arc<Context<K>>) -> kube::Result<Requeue> {
+    let resources = &*context.resources;
     let Some(object) = resources.fresh(&*object).await? else { return Ok(Requeue::await_change()) };
     if let Some(since) = deleted_since(&object) {
-        return finalize(&resources, &object, since).await;
+        return finalize(resources, &object, since).await;
     }
     // The finalizer is set before the first write to Consul, so that a deletion cannot leave the object behind.
     resources.set_finalizer(&object, FINALIZER, object.sync_options().deletion == Deletion::Delete).await?;
     let old = object.status().cloned().unwrap_or_default();
     let mut new = old.clone();
-    let outcome = synchronize(&resources, &object, &mut new).await;
+    let outcome = match manager(&context.all, &object) {
+        Some(other) => {
+            // The deletion of this resource must not delete the object of the other one.
+            new.modify_index = 0;
+            Err(SyncError::Conflict(other))
+        }
+        None => synchronize(resources, &object, &mut new).await,
+    };
     let verdict = outcome.as_ref().map_or_else(SyncError::verdict, Clone::clone);
     let generation = object.meta().generation.unwrap_or_default();
     let now = Timestamp::now().to_string();
@@ -84,15 +105,34 @@ async fn reconcile<K: DesiredObject>(object: Arc<K>, resources: Arc<ResourceCont
     Ok(Requeue::requeue(if outcome.is_ok() { settled } else { REQUEUE_FAILED }))
 }
 
+/// Returns the name of another resource that manages the same object in Consul. If both have written it, the older one keeps it.
+fn manager<K: DesiredObject>(all: &Store<K>, object: &K) -> Option<String> {
+    let has_written = |it: &K| it.status().is_some_and(|status| status.modify_index > 0);
+    let cluster = |it: &K| (it.cluster().name.as_ref().and(it.namespace()), it.cluster().display_name().to_owned());
+    let rank = |it: &K| (!has_written(it), it.creation_timestamp(), it.uid());
+    // Each token has a random ID.
+    let own = location(object).ok().filter(|_| !matches!(object.need(), Prerequisite::Pair(_)))?;
+    let other = all.state().into_iter().find(|other| {
+        other.uid() != object.uid()
+            && has_written(other)
+            && rank(other) < rank(object)
+            && cluster(other) == cluster(object)
+            && location(&**other).is_ok_and(|theirs| theirs == own)
+    })?;
+    Some(format!("{}/{}", other.namespace().unwrap_or_default(), other.name_any()))
+}
+
 /// Compares the object with Consul and writes it at most once.
 async fn synchronize<K: DesiredObject>(
     resources: &ResourceContext,
     object: &K,
     status: &mut DeclaredStatus,
 ) -> Result<ConditionUpdate, SyncError> {
+    let namespace = object.namespace().unwrap_or_default();
+    resources.trust.check_reference(&namespace, object.cluster()).map_err(AccessError::from)?;
     let input = resolve(resources, object, object.need()).await?;
     let desired = object.desired(&input).map_err(SyncError::Spec)?;
-    let consul = connect(object.cluster(), &resources.client, &object.namespace().unwrap_or_default()).await?;
+    let consul = connect(object.cluster(), resources, &namespace).await?;
     let mut live = objects::read(&consul, &desired.location).await?;
     let generation = object.meta().generation.unwrap_or_default();
     let decision = decide(&desired, live.as_ref(), status, generation, object.sync_options());
@@ -146,16 +186,20 @@ async fn finalize<K: DesiredObject>(
     Ok(Requeue::await_change())
 }
 
-async fn remove<K: DesiredObject>(resources: &ResourceContext, object: &K) -> Result<(), SyncError> {
-    // Only the location is needed: nothing is written or created.
+/// Returns the location of the object in Consul, without reading or creating its input.
+fn location<K: DesiredObject>(object: &K) -> Result<ObjectLocation, SyncError> {
     let id = object.status().map(|status| status.id.clone()).unwrap_or_default();
     let input = match object.need() {
         Prerequisite::Nothing => Input::Nothing,
         Prerequisite::Value(_) => Input::Value(Vec::new()),
         Prerequisite::Pair(_) => Input::Pair { accessor: id, secret: String::new() },
     };
-    let DesiredState { location, .. } = object.desired(&input).map_err(SyncError::Spec)?;
-    let consul = connect(object.cluster(), &resources.client, &object.namespace().unwrap_or_default()).await?;
+    object.desired(&input).map(|desired| desired.location).map_err(SyncError::Spec)
+}
+
+async fn remove<K: DesiredObject>(resources: &ResourceContext, object: &K) -> Result<(), SyncError> {
+    let location = location(object)?;
+    let consul = connect(object.cluster(), resources, &object.namespace().unwrap_or_default()).await?;
     match objects::read(&consul, &location).await? {
         Some(live) => Ok(objects::remove(&consul, &location, &live).await?),
         None => Ok(()),

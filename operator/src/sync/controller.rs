@@ -15,6 +15,7 @@ use kube::runtime::events::EventType;
 use kube::runtime::{Controller, watcher};
 use kube::{Resource as _, ResourceExt};
 use kubernetes_catalog::services::desired;
+use kubernetes_catalog::to_kubernetes::{SERVERS, SYNC, ServiceObjects, chosen, objects};
 use kubernetes_catalog::{Instances, Step, deregistration, plan, present, registration};
 use model::CheckServiceNode;
 use operator_api::catalog_sync::{ConsulCatalogSync, SyncStatus};
@@ -22,7 +23,6 @@ use operator_api::names::MANAGER;
 use serde_json::Value;
 use thiserror::Error;
 
-use super::to_kubernetes::{SERVERS, SYNC, ServiceObjects, chosen, objects};
 use super::watches::Watches;
 use crate::applied::Applied;
 use crate::resources::ResourceContext;
@@ -45,6 +45,9 @@ const SKIPPED_MAX: usize = 20;
 /// Number of characters of the cluster's UID in the name of its catalog node.
 const UID_PREFIX_LENGTH: usize = 8;
 
+/// Status of a response to a token without the necessary permissions.
+const FORBIDDEN: u16 = 403;
+
 /// Error of a reconciliation.
 #[derive(Debug, Error)]
 enum SyncError {
@@ -59,6 +62,9 @@ enum SyncError {
     #[error("Kubernetes API: {0}")]
     Kube(#[from] kube::Error),
 }
+
+/// IDs of instances that are not registered, with the reasons.
+type Skipped = Vec<(String, String)>;
 
 struct Context {
     resources: Arc<ResourceContext>,
@@ -81,12 +87,21 @@ async fn reconcile(sync: Arc<ConsulCatalogSync>, context: Arc<Context>) -> kube:
     if let Some(since) = deleted_since(&sync) {
         return finalize(&context, &sync, since).await;
     }
-    resources.set_finalizer(&sync, FINALIZER, true).await?;
+    let permitted = resources.trust.check_sync(&sync);
+    if permitted.is_ok() {
+        resources.set_finalizer(&sync, FINALIZER, true).await?;
+    }
     let old = sync.status.clone().unwrap_or_default();
     let mut new = SyncStatus { skipped: Vec::new(), ..old.clone() };
-    let outcome = synchronize(&context, &sync, &mut new).await;
+    let outcome = match permitted {
+        Ok(()) => synchronize(&context, &sync, &mut new).await,
+        Err(error) => Err(AccessError::from(error).into()),
+    };
     let verdict = match &outcome {
         Ok(()) => ConditionUpdate::yes("Synced", "both sides are synchronized"),
+        Err(SyncError::Access(AccessError::NotPermitted(error))) => {
+            ConditionUpdate::no("NotPermitted", error.to_string())
+        }
         Err(error) => ConditionUpdate::no("Incomplete", error.to_string()),
     };
     let generation = sync.metadata.generation.unwrap_or_default();
@@ -97,13 +112,14 @@ async fn reconcile(sync: Arc<ConsulCatalogSync>, context: Arc<Context>) -> kube:
     if !verdict.state && old.conditions.iter().all(|it| it.message != verdict.message) {
         resources.event(&sync, EventType::Warning, verdict.reason, &verdict.message).await;
     }
-    Ok(Requeue::requeue(if outcome.is_ok() { REQUEUE_SETTLED } else { REQUEUE_FAILED }))
+    let is_settled = outcome.is_ok() || verdict.reason == "NotPermitted";
+    Ok(Requeue::requeue(if is_settled { REQUEUE_SETTLED } else { REQUEUE_FAILED }))
 }
 
 /// Synchronizes both directions once.
 async fn synchronize(context: &Context, sync: &ConsulCatalogSync, status: &mut SyncStatus) -> Result<(), SyncError> {
     let namespace = sync.namespace().unwrap_or_default();
-    let consul = access::connect(&sync.spec.cluster, &context.resources.client, &namespace).await?;
+    let consul = access::connect(&sync.spec.cluster, &context.resources, &namespace).await?;
     context.watches.watch_consul(&sync.uid().unwrap_or_default(), &consul);
     let catalog = consul.services(&QueryOptions::default()).await?.rows;
     if !catalog.contains_key(SERVERS) {
@@ -116,9 +132,9 @@ async fn synchronize(context: &Context, sync: &ConsulCatalogSync, status: &mut S
     } else {
         Instances::new()
     };
-    let others = register(&consul, &node, &owner, &instances).await?;
+    let skipped = register(&consul, &node, &owner, &instances).await?;
     status.instances = u32::try_from(instances.len()).unwrap_or(u32::MAX);
-    status.skipped.extend(others.into_iter().map(|id| format!("{id}: registered by another client")));
+    status.skipped.extend(skipped.into_iter().map(|(id, reason)| format!("{id}: {reason}")));
     let names = chosen(catalog.keys(), &sync.spec.to_kubernetes);
     let created = read_services(&consul, &names, sync, status).await?;
     status.services = u32::try_from(created.len()).unwrap_or(u32::MAX);
@@ -139,12 +155,13 @@ async fn identity(resources: &ResourceContext, sync: &ConsulCatalogSync) -> kube
     Ok((format!("kubernetes-{short}"), owner))
 }
 
-/// Registers and deregisters the sync's instances on the node. Returns the IDs of wanted instances that others have
-/// already registered.
-async fn register(consul: &Client, node: &str, owner: &str, desired: &Instances) -> Result<Vec<String>, client::Error> {
+/// Registers and deregisters the sync's instances on the node. Returns the wanted instances that are not registered.
+async fn register(consul: &Client, node: &str, owner: &str, desired: &Instances) -> Result<Skipped, client::Error> {
     let registered = read_instances(consul, node, owner).await?;
-    change_instances(consul, node, desired, &registered).await?;
-    Ok(desired.keys().filter(|id| registered.1.contains(*id)).cloned().collect())
+    let mut skipped = change_instances(consul, node, desired, &registered).await?;
+    let taken = desired.keys().filter(|id| registered.1.contains(*id));
+    skipped.extend(taken.map(|id| (id.clone(), "registered by another client".to_owned())));
+    Ok(skipped)
 }
 
 /// Returns the instances of an owner on the node, and the IDs of other instances there.
@@ -163,7 +180,8 @@ pub async fn read_instances(
     Ok(present(&services, &checks, owner))
 }
 
-/// Registers and deregisters instances on the node, so that it has the wanted ones.
+/// Registers and deregisters instances on the node, so that it has the wanted ones. Returns the instances that the
+/// servers refuse; they do not delay the others.
 ///
 /// # Errors
 /// Returns the servers' error.
@@ -172,14 +190,23 @@ pub async fn change_instances(
     node: &str,
     desired: &Instances,
     (ours, others): &(Instances, BTreeSet<String>),
-) -> Result<(), client::Error> {
+) -> Result<Skipped, client::Error> {
+    let mut refused = Skipped::new();
     for step in plan(desired, ours, others) {
         match step {
-            Step::Register(id, instance) => consul.catalog_register(&registration(node, &id, &instance)).await?,
-            Step::Deregister(id) => consul.catalog_deregister(&deregistration(node, &id)).await?,
-        };
+            Step::Register(id, instance) => {
+                if let Err(error) = consul.catalog_register(&registration(node, &id, &instance)).await {
+                    // Consul has the same status for invalid instances and for its own failures.
+                    if error.status().is_none_or(|status| status == FORBIDDEN) {
+                        return Err(error);
+                    }
+                    refused.push((id, error.to_string()));
+                }
+            }
+            Step::Deregister(id) => drop(consul.catalog_deregister(&deregistration(node, &id)).await?),
+        }
     }
-    Ok(())
+    Ok(refused)
 }
 
 /// Returns the Kubernetes objects for all services. Any failed request aborts the reconciliation, so that nothing is
@@ -221,7 +248,8 @@ async fn ensure_services(
     for ServiceObjects { service, slices: parts } in created {
         let name = text(service);
         let live = own_services.items.iter().find(|it| it.name_any() == name);
-        if live.is_none() && services.get_opt(&name).await?.is_some() {
+        // Names that differ only in their case have the same Service.
+        if retained.contains(&name) || live.is_none() && services.get_opt(&name).await?.is_some() {
             status.skipped.push(format!("{name}: a Service with this name already exists"));
             continue;
         }
@@ -286,8 +314,7 @@ async fn finalize(context: &Context, sync: &ConsulCatalogSync, since: SignedDura
     if sync.finalizers().iter().any(|it| it == FINALIZER) {
         let (node, owner) = identity(resources, sync).await?;
         let removed = async {
-            let consul =
-                access::connect(&sync.spec.cluster, &resources.client, &sync.namespace().unwrap_or_default()).await?;
+            let consul = access::connect(&sync.spec.cluster, resources, &sync.namespace().unwrap_or_default()).await?;
             register(&consul, &node, &owner, &Instances::new()).await.map_err(SyncError::from)
         };
         if let Err(error) = removed.await {

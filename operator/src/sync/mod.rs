@@ -4,7 +4,6 @@
 //! that may be incomplete, and objects of other owners are never changed.
 
 mod controller;
-pub mod to_kubernetes;
 pub(crate) mod watches;
 
 pub use controller::{change_instances, read_instances, run};

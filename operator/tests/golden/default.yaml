@@ -197,11 +197,11 @@ spec:
   ports:
   - name: dns
     port: 53
-    targetPort: 8600
+    targetPort: dns
     protocol: UDP
   - name: dns-tcp
     port: 53
-    targetPort: 8600
+    targetPort: dns-tcp
     protocol: TCP
 ---
 apiVersion: v1
@@ -760,5 +760,6 @@ data:
         cache 1
         forward . 10.96.0.53
     }
+# must not exist: v1 Service consul-mesh
 # must not exist: v1 ServiceAccount consul-mesh
 # must not exist: apps/v1 DaemonSet consul-mesh

@@ -237,11 +237,11 @@ spec:
   ports:
   - name: dns
     port: 53
-    targetPort: 8600
+    targetPort: dns
     protocol: UDP
   - name: dns-tcp
     port: 53
-    targetPort: 8600
+    targetPort: dns-tcp
     protocol: TCP
   clusterIP: 10.96.0.53
 ---
@@ -919,6 +919,36 @@ spec:
       - operator: Exists
 ---
 apiVersion: v1
+kind: Service
+metadata:
+  name: consul-mesh
+  labels:
+    app.kubernetes.io/name: concord
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/component: mesh
+    app.kubernetes.io/managed-by: concord-operator
+    team: a
+  annotations:
+    example.test/owner: b
+  namespace: prod
+  ownerReferences:
+  - apiVersion: concord.dev/v1alpha1
+    controller: true
+    kind: ConsulCluster
+    name: consul
+    uid: 2f7c0a52-0000-4000-8000-000000000001
+spec:
+  selector:
+    app.kubernetes.io/name: concord
+    app.kubernetes.io/instance: consul
+    app.kubernetes.io/component: mesh
+  ports:
+  - name: metrics
+    port: 9102
+    targetPort: 9102
+    protocol: TCP
+---
+apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: consul-mesh
@@ -1016,6 +1046,8 @@ spec:
             - NET_ADMIN
             - SYS_ADMIN
             - SYS_PTRACE
+          appArmorProfile:
+            type: Unconfined
         volumeMounts:
         - name: sockets
           mountPath: /run/concord
@@ -1070,6 +1102,8 @@ spec:
               fieldPath: spec.nodeName
         - name: CONSUL_HTTP_ADDR
           value: http://consul-agent.prod.svc:8500
+        - name: CONCORD_MESH_SERVICE
+          value: consul-mesh.prod.svc
         ports:
         - name: metrics
           containerPort: 9102
@@ -1109,6 +1143,7 @@ spec:
         hostPath:
           path: /run/concord-mesh
           type: DirectoryOrCreate
+      priorityClassName: system-node-critical
       nodeSelector:
         agents: yes
       tolerations:

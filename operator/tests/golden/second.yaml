@@ -209,11 +209,11 @@ spec:
   ports:
   - name: dns
     port: 53
-    targetPort: 8600
+    targetPort: dns
     protocol: UDP
   - name: dns-tcp
     port: 53
-    targetPort: 8600
+    targetPort: dns-tcp
     protocol: TCP
 ---
 apiVersion: apps/v1
@@ -492,5 +492,6 @@ spec:
 # must not exist: v1 Secret consul-client-settings
 # must not exist: policy/v1 PodDisruptionBudget consul-server
 # must not exist: apps/v1 DaemonSet consul-client
+# must not exist: v1 Service consul-mesh
 # must not exist: v1 ServiceAccount consul-mesh
 # must not exist: apps/v1 DaemonSet consul-mesh

@@ -302,6 +302,7 @@ spec:
 # must not exist: v1 Secret consul-client-settings
 # must not exist: policy/v1 PodDisruptionBudget consul-server
 # must not exist: apps/v1 DaemonSet consul-client
+# must not exist: v1 Service consul-mesh
 # must not exist: v1 ServiceAccount consul-mesh
 # must not exist: apps/v1 DaemonSet consul-mesh
 # must not exist: v1 ConfigMap consul-coredns-snippet

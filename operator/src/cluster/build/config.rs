@@ -2,12 +2,12 @@
 //! directory.
 
 use config::{Format, Host, Inputs, Source};
+use operator_access::coredns;
 use operator_api::names::SECRET_FILE;
 use operator_api::{AclPolicy, ConsulClusterSpec, ExtraConfig, HttpMode, TlsMode};
 use serde_json::{Map, Value, json};
 
 use super::{Input, hash};
-use crate::coredns;
 use operator_api::names::{CLUSTER_META, Names, PORT_DNS, PORT_GRPC, PORT_HTTP, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN};
 
 /// File with the settings.

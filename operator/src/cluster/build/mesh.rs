@@ -1,9 +1,9 @@
 //! DaemonSet of the node proxies, which connect the pods of each node with the service mesh.
 
 use kubernetes_catalog::node_access::METHOD;
-use model::mesh_pod::METRICS_PORT;
+use model::mesh_pod::{METRICS_PORT, SERVICE_VARIABLE};
 use operator_api::names::{PORT_HTTP, USER};
-use operator_api::{Cni, Plaintext};
+use operator_api::{Cni, Plaintext, Resources};
 use serde_json::{Value, json};
 
 use super::{Input, pods};
@@ -38,7 +38,9 @@ pub fn node_proxies(input: &Input<'_>) -> Value {
     })
 }
 
-fn container(input: &Input<'_>, name: &str, arguments: &[&str], security: &Value) -> Value {
+fn container(input: &Input<'_>, name: &str, arguments: &[&str], security: &Value, resources: &Resources) -> Value {
+    // Without a default limit: it would end the connections of all pods on a busy node.
+    let defaults = Resources { requests: Resources::new("10m", "16Mi", "").requests, ..Resources::default() };
     let arguments = [&["connect", "node-proxy"], arguments].concat();
     json!({
         "name": name,
@@ -48,7 +50,7 @@ fn container(input: &Input<'_>, name: &str, arguments: &[&str], security: &Value
         "terminationMessagePolicy": "FallbackToLogsOnError",
         "securityContext": security,
         "volumeMounts": [{"name": "sockets", "mountPath": SOCKETS}],
-        "resources": {"requests": {"cpu": "10m", "memory": "16Mi"}},
+        "resources": resources.or(&defaults),
     })
 }
 
@@ -71,7 +73,11 @@ fn helper(input: &Input<'_>) -> Value {
         "readOnlyRootFilesystem": true,
         "capabilities": {"drop": ["ALL"], "add": ["NET_ADMIN", "SYS_ADMIN", "SYS_PTRACE"]},
     });
-    let mut helper = container(input, "helper", &arguments, &security);
+    let mut helper = container(input, "helper", &arguments, &security, &mesh.helper_resources);
+    if mesh.plaintext == Plaintext::Refused {
+        // The default profile does not let it open the network namespace of the node.
+        helper["securityContext"]["appArmorProfile"] = json!({"type": "Unconfined"});
+    }
     helper["env"] = json!([{"name": "NODE_ADDRESS", "valueFrom": {"fieldRef": {"fieldPath": "status.hostIP"}}}]);
     if mesh.cni.enabled {
         for (name, path) in PLUGINS.into_iter().chain([("cni-socket", PLUGIN_SOCKETS)]) {
@@ -94,11 +100,12 @@ fn proxy(input: &Input<'_>) -> Value {
     if spec.acl.enabled {
         arguments.extend(login.iter().map(String::as_str));
     }
-    let mut proxy = container(input, "proxy", &arguments, &security);
+    let mut proxy = container(input, "proxy", &arguments, &security, &spec.mesh.resources);
     let agent = format!("http://{}.{}.svc:{PORT_HTTP}", names.agent_service(), names.namespace);
     proxy["env"] = json!([
         {"name": "NODE_NAME", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}},
         {"name": "CONSUL_HTTP_ADDR", "value": agent},
+        {"name": SERVICE_VARIABLE, "value": format!("{}.{}.svc", names.mesh(), names.namespace)},
     ]);
     let credentials = json!({"name": "credentials", "mountPath": CREDENTIALS, "readOnly": true});
     pods::push(&mut proxy["volumeMounts"], credentials);
@@ -127,6 +134,9 @@ fn pod(input: &Input<'_>) -> Value {
         for volume in plugin_volumes(&spec.mesh.cni) {
             pods::push(&mut pod["volumes"], volume);
         }
+    }
+    if !spec.mesh.priority_class_name.is_empty() {
+        pod["priorityClassName"] = spec.mesh.priority_class_name.clone().into();
     }
     pods::choose_client_nodes(&mut pod, spec);
     pods::add_pull_secrets(&mut pod, spec);

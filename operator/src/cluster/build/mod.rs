@@ -10,7 +10,7 @@ pub mod workloads;
 
 use kube::{Resource, ResourceExt};
 use operator_api::names::Names;
-use operator_api::{ConsulCluster, ConsulClusterSpec, CoreDnsMode, InheritedMetadata, Monitor, TlsMode};
+use operator_api::{ConsulCluster, ConsulClusterSpec, CoreDnsMode, InheritedMetadata, Monitor, Plaintext, TlsMode};
 use serde_json::{Value, json};
 
 use super::plan::PlanState;
@@ -87,9 +87,11 @@ pub fn build(input: &Input<'_>) -> Objects {
     objects.want_if(is_limited, workloads::disruption_budget(names, spec));
     objects.want(workloads::servers(input));
     objects.want_if(has_clients, workloads::clients(input));
-    // Without their ServiceAccount, the node proxies remove the network plugin when they stop.
     let has_mesh = spec.mesh.enabled && !spec.hibernate;
-    objects.want_if(has_mesh, service_account(names, "mesh"));
+    // Without their Service and ServiceAccount, the node proxies open the pods and remove the network plugin when they stop.
+    let protects_pods = has_mesh || spec.mesh.enabled && spec.mesh.plaintext == Plaintext::Refused;
+    objects.want_if(protects_pods, services::mesh(names));
+    objects.want_if(protects_pods, service_account(names, "mesh"));
     objects.want_if(has_mesh, mesh::node_proxies(input));
     if input.has_monitors {
         let desired = spec.metrics.monitor == Monitor::Auto;

@@ -1,5 +1,6 @@
 //! The Services of a cluster.
 
+use model::mesh_pod::METRICS_PORT;
 use operator_api::names::{Names, PORT_DNS, PORT_GRPC, PORT_HTTP, PORT_HTTPS, PORT_RPC, PORT_SERF_LAN};
 use operator_api::{ConsulClusterSpec, HttpMode};
 use serde_json::{Value, json};
@@ -74,7 +75,11 @@ pub fn dns(names: &Names, spec: &ConsulClusterSpec) -> Value {
         "dns",
         &json!({
             "selector": names.selector(),
-            "ports": [port("dns", 53, PORT_DNS, "UDP"), port("dns-tcp", 53, PORT_DNS, "TCP")],
+            // The selector includes the node proxies, which have no ports with these names.
+            "ports": [
+                {"name": "dns", "port": 53, "targetPort": "dns", "protocol": "UDP"},
+                {"name": "dns-tcp", "port": 53, "targetPort": "dns-tcp", "protocol": "TCP"},
+            ],
         }),
     );
     if let Some(address) = &desired.cluster_ip {
@@ -84,6 +89,12 @@ pub fn dns(names: &Names, spec: &ConsulClusterSpec) -> Value {
         object["metadata"]["annotations"] = json!(desired.annotations);
     }
     object
+}
+
+/// Returns the Service for the metrics of the node proxies. As long as its name resolves, they know that the mesh exists.
+pub fn mesh(names: &Names) -> Value {
+    let ports = [port("metrics", METRICS_PORT, METRICS_PORT, "TCP")];
+    service(names, &names.mesh(), "mesh", &json!({"selector": names.component_selector("mesh"), "ports": ports}))
 }
 
 fn http_ports(spec: &ConsulClusterSpec) -> Vec<Value> {

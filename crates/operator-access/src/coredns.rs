@@ -42,7 +42,9 @@ pub fn with_block(corefile: &str, cluster: &str, domain: &str, address: &str) ->
     if let Some(line) = bind(&rest) {
         block = block.replacen("{\n", &format!("{{\n    {line}\n"), 1);
     }
-    Ok(format!("{rest}{separator}{begin}\n{block}{end}\n"))
+    let block = format!("{begin}\n{block}{end}\n");
+    // The block keeps its position, or several clusters would move theirs to the end in turn.
+    Ok(if corefile.contains(&block) { corefile.to_owned() } else { format!("{rest}{separator}{block}") })
 }
 
 /// Returns the `bind` line of the block for all other names, if it has one.
@@ -139,7 +141,13 @@ mod tests {
         }
         let two = with_block(PLAIN, "a/consul", "consul", "10.96.0.53").unwrap();
         assert!(with_block(&two, "b/consul", "consul", "10.96.0.54").is_err());
-        assert!(with_block(&two, "b/consul", "other", "10.96.0.54").is_ok());
+    }
+
+    #[test]
+    fn two_clusters_do_not_move_their_blocks_in_turn() {
+        let one = with_block(PLAIN, "a/consul", "consul", "10.96.0.53").unwrap();
+        let two = with_block(&one, "b/consul", "other", "10.96.0.54").unwrap();
+        assert_eq!(with_block(&two, "a/consul", "consul", "10.96.0.53").unwrap(), two);
     }
 
     #[test]

@@ -1,0 +1,265 @@
+//! Services that pods represent. A name belongs to one ServiceAccount of one namespace, unless the cluster's spec shares it.
+//!
+//! A pod that cannot have the name that it requests gets a private one, which contains its ServiceAccount and namespace. So each
+//! pod has an identity, and no pod affects that of another.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use model::digest::sha256;
+use model::{hex, mesh_pod};
+use operator_api::MeshService;
+
+use crate::pods::takes_part;
+
+/// Annotations with the service that a pod represents; the second one is that of consul-k8s.
+pub(crate) const SERVICE_NAMES: [&str; 2] = ["concord.dev/service-name", "consul.hashicorp.com/connect-service"];
+/// Labels with the name of an application, for pods with the default ServiceAccount.
+const APPLICATION: [&str; 3] = ["app.kubernetes.io/name", "app", "k8s-app"];
+/// ServiceAccount of pods that name none.
+const DEFAULT_ACCOUNT: &str = "default";
+/// Names that no pod can have.
+const RESERVED: [&str; 4] = [DEFAULT_ACCOUNT, "consul", mesh_pod::NAMESPACES, mesh_pod::MEMBERS];
+/// Separator of the parts of private names. Requested names cannot contain it.
+const SEPARATOR: &str = "__";
+/// Maximum length of a name. It is a label in the server name of TLS connections.
+const NAME_MAX: usize = 63;
+/// Bytes of the digest at the end of private names that are too long.
+const DIGEST_BYTES: usize = 16;
+/// Maximum number of names of one namespace, so that none can fill the ConfigMap with the owners.
+const NAMES_PER_NAMESPACE_MAX: usize = 500;
+
+/// Owners of names, as `NAMESPACE/ACCOUNT`, by the name.
+pub type Owners = BTreeMap<String, String>;
+/// Names of services by the UID of the pod.
+pub type Services = BTreeMap<String, String>;
+
+/// Services of the pods that take part in the mesh.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Identities {
+    /// Service of each pod.
+    pub services: Services,
+    /// Reasons why pods do not have the name that they request, by UID.
+    pub refusals: BTreeMap<String, String>,
+}
+
+/// Returns the name that a pod requests: the one in its annotation, its ServiceAccount, or its application.
+#[must_use]
+pub fn requested(pod: &Pod) -> Option<&str> {
+    let annotation = SERVICE_NAMES.iter().find_map(|name| pod.annotations().get(*name)).map(String::as_str);
+    let application = || APPLICATION.iter().find_map(|name| pod.labels().get(*name)).map(String::as_str);
+    annotation.or_else(|| Some(account(pod)).filter(|account| *account != DEFAULT_ACCOUNT)).or_else(application)
+}
+
+/// Assigns a service to each pod of the mesh, and updates the owners. A name without an owner goes to the oldest pod.
+#[must_use]
+pub fn assign(
+    pods: &[Arc<Pod>],
+    namespaces: &BTreeSet<String>,
+    shared: &[MeshService],
+    owners: &mut Owners,
+) -> Identities {
+    let is_included = |pod: &&Pod| takes_part(pod) && pod.namespace().is_some_and(|it| namespaces.contains(&it));
+    let mut pods: Vec<&Pod> = pods.iter().map(|pod| &**pod).filter(is_included).collect();
+    pods.sort_by_cached_key(|pod| (pod.creation_timestamp(), pod.uid()));
+    owners.retain(|_, owner| namespaces.contains(namespace_of(owner)));
+    let in_use = pods.iter().filter_map(|pod| Some((requested(pod)?.to_owned(), owner_of(pod)))).collect();
+    let mut names = Names { shared, owners, in_use };
+    let mut identities = Identities::default();
+    for pod in pods {
+        let uid = pod.uid().unwrap_or_default();
+        let service = match requested(pod).map(|name| (name, names.take(name, &owner_of(pod)))) {
+            None => private_name(pod, None),
+            Some((name, Ok(()))) => name.to_owned(),
+            Some((name, Err(cause))) => {
+                let private = private_name(pod, Some(name).filter(|name| is_valid(name)));
+                let message = format!("the pod is the service {private} instead of {name:?}: {cause}");
+                identities.refusals.insert(uid.clone(), message);
+                private
+            }
+        };
+        identities.services.insert(uid, service);
+    }
+    identities
+}
+
+/// Owners of all names.
+struct Names<'a> {
+    shared: &'a [MeshService],
+    owners: &'a mut Owners,
+    /// Requested names with the owners of the requesting pods.
+    in_use: BTreeSet<(String, String)>,
+}
+
+impl Names<'_> {
+    /// Gives a name to an owner, or returns the reason against it. The reason does not disclose another namespace.
+    fn take(&mut self, name: &str, owner: &str) -> Result<(), String> {
+        if !is_valid(name) {
+            return Err(format!(
+                "a name has up to {NAME_MAX} letters, digits, `-`, `_` or `.`, and is not reserved; \
+                 choose another one with the annotation {}",
+                SERVICE_NAMES[0]
+            ));
+        }
+        let taken = || {
+            format!(
+                "the name belongs to another namespace or ServiceAccount; choose another one with the annotation {}, or \
+                 have {owner} added to spec.mesh.services of the ConsulCluster",
+                SERVICE_NAMES[0]
+            )
+        };
+        let namespace = namespace_of(owner);
+        let mut entries = self.shared.iter().filter(|service| service.name == name).peekable();
+        if entries.peek().is_some() {
+            let is_listed = |account: &String| account == owner || account.strip_suffix("/*") == Some(namespace);
+            return if entries.flat_map(|it| &it.service_accounts).any(is_listed) { Ok(()) } else { Err(taken()) };
+        }
+        let is_used = |name: &str, owner: &str| self.in_use.contains(&(name.to_owned(), owner.to_owned()));
+        match self.owners.get(name) {
+            Some(present) if present == owner => return Ok(()),
+            // A workload can move to another ServiceAccount of its namespace.
+            Some(present) if namespace_of(present) == namespace && !is_used(name, present) => {}
+            Some(_) => return Err(taken()),
+            None => {
+                let mut own = self.owners.iter().filter(|(_, present)| namespace_of(present) == namespace);
+                if own.clone().count() >= NAMES_PER_NAMESPACE_MAX {
+                    let unused = own.find(|(name, present)| !is_used(name, present)).map(|(name, _)| name.clone());
+                    let full = || format!("a namespace can use at most {NAMES_PER_NAMESPACE_MAX} names");
+                    self.owners.remove(&unused.ok_or_else(full)?);
+                }
+            }
+        }
+        self.owners.insert(name.to_owned(), owner.to_owned());
+        Ok(())
+    }
+}
+
+fn account(pod: &Pod) -> &str {
+    let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref());
+    account.filter(|account| !account.is_empty()).unwrap_or(DEFAULT_ACCOUNT)
+}
+
+fn owner_of(pod: &Pod) -> String {
+    format!("{}/{}", pod.namespace().unwrap_or_default(), account(pod))
+}
+
+fn namespace_of(owner: &str) -> &str {
+    owner.split('/').next().unwrap_or_default()
+}
+
+fn is_valid(name: &str) -> bool {
+    let is_label = |label: &str| {
+        let is_edge = |letter: char| letter.is_ascii_alphanumeric();
+        label.starts_with(is_edge)
+            && label.ends_with(is_edge)
+            && label.chars().all(|it| is_edge(it) || "-_".contains(it))
+    };
+    // DNS does not distinguish upper and lower case.
+    let is_reserved = RESERVED.iter().any(|reserved| reserved.eq_ignore_ascii_case(name));
+    name.len() <= NAME_MAX
+        && name.split('.').all(is_label)
+        && !(is_reserved || name.contains(SEPARATOR) || name.ends_with("-sidecar-proxy"))
+}
+
+/// Returns a name that only pods with the same namespace and ServiceAccount can have: neither can contain an underscore.
+fn private_name(pod: &Pod, requested: Option<&str>) -> String {
+    let (account, namespace) = (account(pod), pod.namespace().unwrap_or_default());
+    let parts: Vec<&str> =
+        requested.filter(|name| *name != account).into_iter().chain([account, &*namespace]).collect();
+    let name = parts.join(SEPARATOR);
+    if name.len() <= NAME_MAX {
+        return name;
+    }
+    // No other private name has three underscores in a row.
+    let end = format!("{SEPARATOR}_{}", hex(&sha256(&name).as_ref()[..DIGEST_BYTES]));
+    format!("{}{end}", name[..NAME_MAX - end.len()].trim_end_matches(['.', '-', '_']))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Returns a pod whose UID and age follow from a number.
+    fn pod(number: u16, owner: &str, name: Option<&str>) -> Arc<Pod> {
+        let (namespace, account) = owner.split_once('/').expect("an owner");
+        let metadata = json!({
+            "uid": number.to_string(), "namespace": namespace, "creationTimestamp": format!("{}-01-01T00:00:00Z", 2000 + number),
+            "annotations": name.map(|name| json!({SERVICE_NAMES[0]: name})),
+        });
+        let spec = json!({"serviceAccountName": account, "containers": []});
+        Arc::new(serde_json::from_value(json!({"metadata": metadata, "spec": spec})).expect("a Pod"))
+    }
+
+    fn services(pods: &[Arc<Pod>], shared: &[MeshService], owners: &mut Owners) -> Vec<String> {
+        let found = assign(pods, &["shop".to_owned(), "other".to_owned()].into(), shared, owners);
+        pods.iter().map(|pod| found.services[&pod.uid().expect("a UID")].clone()).collect()
+    }
+
+    #[test]
+    fn a_name_stays_with_its_first_owner() {
+        let (mut owners, api) = (Owners::new(), pod(2, "shop/api", None));
+        assert_eq!(services(std::slice::from_ref(&api), &[], &mut owners), ["api"]);
+        let pods =
+            [pod(1, "other/default", Some("api")), pod(3, "other/api", None), pod(4, "shop/job", Some("api")), api];
+        assert_eq!(services(&pods, &[], &mut owners), ["api__default__other", "api__other", "api__job__shop", "api"]);
+        assert_eq!(services(&pods[..1], &[], &mut owners), ["api__default__other"], "also while it has no pods");
+        assert_eq!(services(&pods[2..3], &[], &mut owners), ["api"], "within its namespace, it can move");
+        let found = assign(&pods[..1], &["other".to_owned()].into(), &[], &mut owners);
+        assert_eq!(found.services["1"], "api", "its namespace has left the mesh");
+    }
+
+    #[test]
+    fn the_spec_shares_and_reserves_names() {
+        let service = |name: &str, accounts: &[&str]| MeshService {
+            name: name.to_owned(),
+            service_accounts: accounts.iter().map(|account| (*account).to_owned()).collect(),
+        };
+        let shared = [service("api", &["shop/api", "other/*"]), service("db", &[])];
+        let pods = [
+            pod(1, "shop/job", Some("api")),
+            pod(2, "shop/api", None),
+            pod(3, "other/a", Some("api")),
+            pod(4, "shop/db", None),
+        ];
+        assert_eq!(services(&pods, &shared, &mut Owners::new()), ["api__job__shop", "api", "api", "db__shop"]);
+    }
+
+    #[test]
+    fn pods_without_a_valid_name_get_a_private_one() {
+        let pods = [pod(1, "shop/default", None), pod(2, "other/default", None)];
+        assert_eq!(services(&pods, &[], &mut Owners::new()), ["default__shop", "default__other"]);
+        let long = "a".repeat(64);
+        for name in [
+            "",
+            "My App/v1",
+            "*",
+            "a..b",
+            "default",
+            "Consul",
+            "kubernetes-mesh",
+            "a-sidecar-proxy",
+            "default__other",
+            &long,
+        ] {
+            let mut owners = Owners::new();
+            assert_eq!(services(&[pod(1, "shop/default", Some(name))], &[], &mut owners), ["default__shop"], "{name}");
+            assert!(owners.is_empty());
+        }
+        let pods = [pod(1, &format!("shop/{long}"), None), pod(2, &format!("other/{long}"), None)];
+        let names = services(&pods, &[], &mut Owners::new());
+        assert!(names[0] != names[1] && names[0].len() == NAME_MAX, "{names:?}");
+    }
+
+    #[test]
+    fn a_namespace_has_a_limited_number_of_names() {
+        let pods: Vec<_> = (0..=500).map(|number| pod(number, "shop/a", Some(&format!("s{number}")))).collect();
+        let mut owners = Owners::new();
+        assert_eq!(services(&pods, &[], &mut owners)[500], "s500__a__shop");
+        assert_eq!(services(&pods[1..], &[], &mut owners)[499], "s500", "it replaces an unused one");
+        assert_eq!(owners.len(), NAMES_PER_NAMESPACE_MAX);
+    }
+}

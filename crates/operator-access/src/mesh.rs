@@ -1,0 +1,104 @@
+//! Choice of the one cluster whose mesh the pods join, and the gaps in its protection.
+
+use kube::ResourceExt as _;
+use operator_api::{AclPolicy, ConsulCluster, ConsulClusterSpec, Plaintext};
+
+use crate::Trust;
+
+/// Condition that only the cluster with the mesh has.
+pub const CONDITION: &str = "MeshSecure";
+
+/// Returns the cluster whose mesh the pods join. A cluster keeps the mesh until it turns it off, whatever others request.
+pub fn holder<'a>(trust: &Trust, clusters: impl IntoIterator<Item = &'a ConsulCluster>) -> Option<&'a ConsulCluster> {
+    let candidates = clusters
+        .into_iter()
+        .filter(|cluster| cluster.spec.mesh.enabled && trust.includes(&cluster.namespace().unwrap_or_default()));
+    candidates
+        .min_by_key(|cluster| (!has_condition(cluster), is_idle(cluster), cluster.creation_timestamp(), cluster.uid()))
+}
+
+/// Returns whether the status of a cluster must have [`CONDITION`], if it is the [`holder`]. A paused or hibernated cluster
+/// keeps a mesh, but does not reserve one.
+#[must_use]
+pub fn reserves(cluster: &ConsulCluster) -> bool {
+    cluster.spec.mesh.enabled && (has_condition(cluster) || !is_idle(cluster))
+}
+
+fn has_condition(cluster: &ConsulCluster) -> bool {
+    cluster.status.iter().flat_map(|status| &status.conditions).any(|condition| condition.type_ == CONDITION)
+}
+
+fn is_idle(cluster: &ConsulCluster) -> bool {
+    cluster.spec.paused || cluster.spec.hibernate
+}
+
+/// Returns the settings that let callers bypass intentions, each with a reason and a message. The most serious comes first.
+#[must_use]
+pub fn gaps(spec: &ConsulClusterSpec) -> Vec<(&'static str, &'static str)> {
+    let all = [
+        (
+            !spec.acl.enabled,
+            "NoACLs",
+            "any pod can download the private key of any service and change intentions: set spec.acl.enabled",
+        ),
+        (
+            spec.acl.enabled && spec.acl.default_policy == AclPolicy::Allow,
+            "DefaultAllow",
+            "any pod can download the private key of any service and change intentions: set spec.acl.defaultPolicy to deny",
+        ),
+        (
+            spec.mesh.plaintext == Plaintext::Allowed,
+            "PlaintextAllowed",
+            "callers outside of the mesh are not checked: set spec.mesh.plaintext to Refused",
+        ),
+        (!spec.mesh.cni.enabled, "NoPlugin", "new pods accept all callers until they join: set spec.mesh.cni.enabled"),
+    ];
+    all.into_iter().filter(|(applies, ..)| *applies).map(|(_, reason, message)| (reason, message)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use operator_api::{Condition, ConsulClusterStatus};
+    use serde_json::json;
+
+    use super::*;
+
+    fn cluster(namespace: &str, year: u16, paused: bool) -> ConsulCluster {
+        let created = format!("{year}-01-01T00:00:00Z");
+        serde_json::from_value(json!({
+            "apiVersion": "concord.dev/v1alpha1", "kind": "ConsulCluster",
+            "metadata": {"name": "consul", "namespace": namespace, "creationTimestamp": created},
+            "spec": {"paused": paused, "mesh": {"enabled": true}},
+        }))
+        .expect("a cluster")
+    }
+
+    #[test]
+    fn older_clusters_do_not_take_a_running_mesh() {
+        let trust = Trust::parse("running,older,paused", None).expect("a list");
+        let mut running = cluster("running", 2026, false);
+        let [tenant, paused, older] =
+            [("tenant", false), ("paused", true), ("older", false)].map(|(name, paused)| cluster(name, 2020, paused));
+        assert_eq!(holder(&trust, [&tenant]), None);
+        assert_eq!(holder(&trust, [&tenant, &paused, &running]), Some(&running));
+        assert!(reserves(&running) && !reserves(&paused));
+        let conditions = vec![Condition { type_: CONDITION.to_owned(), ..Condition::default() }];
+        running.status = Some(ConsulClusterStatus { conditions, ..ConsulClusterStatus::default() });
+        running.spec.paused = true;
+        assert_eq!(holder(&trust, [&older, &running]), Some(&running));
+        assert!(reserves(&running));
+        running.spec.mesh.enabled = false;
+        assert_eq!(holder(&trust, [&older, &running]), Some(&older));
+    }
+
+    #[test]
+    fn a_mesh_is_secure_with_acls_and_without_plain_callers() {
+        let mut spec = ConsulClusterSpec::default();
+        let reasons = |spec: &ConsulClusterSpec| gaps(spec).into_iter().map(|(reason, _)| reason).collect::<Vec<_>>();
+        assert_eq!(reasons(&spec), ["NoACLs", "PlaintextAllowed"]);
+        (spec.acl.enabled, spec.mesh.plaintext) = (true, Plaintext::Refused);
+        assert!(reasons(&spec).is_empty());
+        (spec.acl.default_policy, spec.mesh.cni.enabled) = (AclPolicy::Allow, false);
+        assert_eq!(reasons(&spec), ["DefaultAllow", "NoPlugin"]);
+    }
+}

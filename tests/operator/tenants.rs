@@ -1,0 +1,171 @@
+//! Tests with users who may only change one namespace: the operator must not lend them its permissions.
+
+use std::net::TcpListener;
+
+use serde_json::{Value, json};
+use tests::eventually;
+
+use super::world::{SERVER, TIMEOUT, World};
+
+const RBAC: &str = "rbac.authorization.k8s.io";
+const COREFILE: &str = ".:53 {\n    kubernetes cluster.local\n}\n";
+
+/// Gives a user a ClusterRole in one namespace.
+fn bind(world: &World, namespace: &str, user: &str, role: &str) {
+    world.create(&json!({
+        "apiVersion": format!("{RBAC}/v1"), "kind": "RoleBinding",
+        "metadata": {"name": format!("{user}-{role}"), "namespace": namespace},
+        "roleRef": {"apiGroup": RBAC, "kind": "ClusterRole", "name": role},
+        "subjects": [{"apiGroup": RBAC, "kind": "User", "name": user}],
+    }));
+}
+
+/// Gives a user the role `edit`, which is the sum of these roles. The controller that adds them up does not run here.
+fn make_editor(world: &World, namespace: &str, user: &str) {
+    for level in ["view", "edit"] {
+        let path = format!("/apis/{RBAC}/v1/clusterroles?labelSelector={RBAC}/aggregate-to-{level}=true");
+        let roles = world.call("GET", &path, None).expect("the roles");
+        for role in roles["items"].as_array().expect("a list") {
+            bind(world, namespace, user, role["metadata"]["name"].as_str().expect("a name"));
+        }
+    }
+}
+
+fn resource(namespace: &str, kind: &str, name: &str, spec: &Value) -> Value {
+    let metadata = json!({"name": name, "namespace": namespace});
+    json!({"apiVersion": "concord.dev/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec})
+}
+
+/// Creates an object as a user, as soon as the API server knows the user's roles. Returns its path.
+fn create_as(world: &World, user: &str, object: &Value) -> String {
+    eventually(&object.to_string(), TIMEOUT, || world.call_as(Some(user), "POST", &World::path(object), Some(object)));
+    format!("{}/{}", World::path(object), object["metadata"]["name"].as_str().expect("a name"))
+}
+
+/// Returns resources whose specs reach outside of their namespace. `address` belongs to the attacker.
+fn attacks(address: &str) -> Vec<(&'static str, Value)> {
+    let (own, foreign) = (json!({"name": "own"}), json!({"address": address}));
+    let primary = json!({"primaryDatacenter": "dc0", "cluster": {"name": "consul", "namespace": "landlord"}});
+    vec![
+        ("ConsulCluster", json!({"domain": "shop.svc.cluster.local", "dns": {"coreDNS": {"mode": "Patch"}}})),
+        ("ConsulCluster", json!({"mesh": {"enabled": true}})),
+        ("ConsulCluster", json!({"paused": true, "mesh": {"enabled": true}})),
+        ("ConsulCluster", json!({"federation": primary})),
+        ("ConsulCluster", json!({"tls": {"mode": "CertManager", "issuerRef": {"name": "a", "kind": "ClusterIssuer"}}})),
+        ("ConsulKV", json!({"cluster": foreign, "key": "a", "valueFrom": {"secret": {"name": "a", "key": "a"}}})),
+        ("ConsulACLPolicy", json!({"cluster": foreign, "rules": ""})),
+        ("ConsulACLRole", json!({"cluster": foreign, "policies": ["a"]})),
+        ("ConsulACLToken", json!({"cluster": foreign})),
+        ("ConsulConfigEntry", json!({"cluster": foreign, "kind": "service-defaults", "name": "a"})),
+        ("ConsulIntention", json!({"cluster": foreign, "source": "a", "destination": "b", "action": "allow"})),
+        ("ConsulCatalogSync", json!({"cluster": foreign, "toConsul": {"enabled": true}})),
+        ("ConsulCatalogSync", json!({"cluster": own, "toConsul": {"enabled": true, "namespaces": ["*"]}})),
+        ("ConsulCatalogSync", json!({"cluster": own, "toKubernetes": {"enabled": true}})),
+    ]
+}
+
+/// Tries each field that reaches outside of a namespace, as the editor of a restricted one.
+pub fn confined(world: &World) {
+    /// Trusts all namespaces again for the other tests.
+    struct Reset<'a>(&'a World);
+    impl Drop for Reset<'_> {
+        fn drop(&mut self) {
+            self.0.trust("*");
+        }
+    }
+    // The other namespaces have resources that later tests wait for.
+    let others = world.call("GET", "/api/v1/namespaces", None).expect("the namespaces");
+    let others = others["items"].as_array().expect("a list").iter().filter_map(|it| it["metadata"]["name"].as_str());
+    world.trust(&others.chain(["landlord"]).collect::<Vec<_>>().join(","));
+    let _reset = Reset(world);
+    let metadata = json!({"name": "tenant", "labels": {"pod-security.kubernetes.io/enforce": "restricted"}});
+    world.create(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}));
+    world.secret("tenant", "a", &json!({"a": "secret"}));
+    make_editor(world, "tenant", "mallory");
+    let metadata = json!({"name": "coredns", "namespace": "kube-system"});
+    world.create(
+        &json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"Corefile": COREFILE}}),
+    );
+    let listener = TcpListener::bind((SERVER, 0)).expect("a port");
+    let address = format!("http://{}", listener.local_addr().expect("an address"));
+
+    let mut paths = Vec::new();
+    for (number, (kind, spec)) in attacks(&address).iter().enumerate() {
+        paths.push(create_as(world, "mallory", &resource("tenant", kind, &format!("attack-{number}"), spec)));
+    }
+    for path in &paths {
+        world.wait_for(path, "Ready", "NotPermitted");
+    }
+    let spec = json!({"cluster": {"address": address}, "action": "TransferLeader"});
+    let operation = create_as(world, "mallory", &resource("tenant", "ConsulOperation", "attack", &spec));
+    assert!(world.wait_for(&operation, "Failed", "Failed").to_string().contains("trusted namespace"));
+    let status = json!({"status": {"phase": "Running"}});
+    let forged = world.call_as(Some("mallory"), "PATCH", &format!("{}/status", paths[1]), Some(&status));
+    assert!(forged.is_err_and(|error| error.contains("forbidden")), "a tenant can write a status");
+
+    // A newer cluster in a trusted namespace gets the mesh and CoreDNS, and keeps them against a second one.
+    world.namespace("landlord");
+    let spec = json!({"mesh": {"enabled": true}, "dns": {"coreDNS": {"mode": "Patch"}}});
+    let [first, second] = ["first", "second"].map(|name| {
+        let object = world.create(&resource("landlord", "ConsulCluster", name, &spec));
+        let path = format!("{}/{name}", World::path(&object));
+        let (condition, reason) = if name == "first" { ("MeshSecure", "NoACLs") } else { ("Ready", "NotPermitted") };
+        world.wait_for(&path, condition, reason);
+        path
+    });
+    world.wait_for(&first, "DNSReady", "Patched");
+    let corefile = world.call("GET", "/api/v1/namespaces/kube-system/configmaps/coredns", None).expect("a ConfigMap");
+    assert!(!corefile["data"].to_string().contains("shop"), "{corefile}");
+    listener.set_nonblocking(true).expect("a setting");
+    assert!(listener.accept().is_err(), "the operator has connected to the tenant's address");
+
+    // Within its namespace, the tenant can run a cluster.
+    let own = create_as(world, "mallory", &resource("tenant", "ConsulCluster", "own", &json!({})));
+    eventually("its servers", TIMEOUT, || {
+        world.call("GET", "/apis/apps/v1/namespaces/tenant/statefulsets/own-server", None)
+    });
+    for path in paths.iter().chain([&second, &first, &own]) {
+        world.delete(path);
+    }
+}
+
+/// Checks that a user who may only write the operator's resources cannot read Secrets or run pods through them.
+pub fn authors(world: &World) {
+    let namespace = world.namespace("authors");
+    bind(world, &namespace, "author", "concord-operator-edit");
+    bind(world, &namespace, "viewer", "concord-operator-view");
+    make_editor(world, &namespace, "editor");
+    let (cluster, secret) = (json!({"name": "consul"}), json!({"name": "management", "key": "token"}));
+    let plain = resource(&namespace, "ConsulKV", "plain", &json!({"cluster": cluster, "key": "a", "value": "b"}));
+    let plain = create_as(world, "author", &plain);
+    eventually("a read", TIMEOUT, || world.call_as(Some("viewer"), "GET", &plain, None));
+    assert!(world.call_as(Some("viewer"), "DELETE", &plain, None).is_err());
+    let mut paths = Vec::new();
+    for (kind, spec, message) in [
+        ("ConsulKV", json!({"cluster": cluster, "key": "b", "valueFrom": {"secret": secret}}), "spec.valueFrom.secret"),
+        (
+            "ConsulKV",
+            json!({"cluster": cluster, "key": "c", "valueFrom": {"configMap": secret}}),
+            "spec.valueFrom.configMap",
+        ),
+        (
+            "ConsulACLToken",
+            json!({"cluster": {"address": "http://127.0.0.1:1", "token": secret}}),
+            "spec.cluster.token",
+        ),
+        ("ConsulBackup", json!({"cluster": cluster, "store": {"volume": {"claim": "a"}}}), "create pods"),
+        ("ConsulCluster", json!({"paused": true}), "create pods"),
+    ] {
+        let object = resource(&namespace, kind, &format!("case-{}", paths.len()), &spec);
+        let refusal = world.call_as(Some("author"), "POST", &World::path(&object), Some(&object)).expect_err(kind);
+        assert!(refusal.contains(message), "{refusal}");
+        paths.push(create_as(world, "editor", &object));
+    }
+    // The author cannot redirect the resource of another user either, but can still label it.
+    let change = |patch: Value| world.call_as(Some("author"), "PATCH", &paths[2], Some(&patch));
+    change(json!({"spec": {"cluster": {"address": "http://127.0.0.1:2"}}})).expect_err("another address");
+    change(json!({"metadata": {"labels": {"a": "b"}}})).expect("a label");
+    for path in paths.iter().chain([&plain]) {
+        world.delete(path);
+    }
+}
