@@ -1,4 +1,5 @@
 //! The agent: starts the parts from the other crates, connects them, and stops them in order.
+#![cfg_attr(not(test), forbid(unsafe_code))]
 
 pub mod agent;
 mod agent_info;

@@ -1,9 +1,7 @@
 //! The program `consul`: passes the command line on and returns the exit code.
+#![forbid(unsafe_code)]
 
 use std::process::ExitCode;
-
-#[global_allocator]
-static ALLOCATOR: telemetry::profile::heap::SamplingAllocator = telemetry::profile::heap::SamplingAllocator;
 
 fn main() -> ExitCode {
     // No command, flag or key contains invalid UTF-8, so a lossy conversion is sufficient.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::{HeaderValue, StatusCode};
-use telemetry::profile::{self, DURATION_MAX, SamplerError};
+use telemetry::profile::{self, DURATION_MAX};
 
 use super::extract::{Call, parse_u64};
 use super::reply::{Answer, Failure, Reply};
@@ -13,17 +13,24 @@ const CPU_SECONDS: u64 = 30;
 /// Default duration of a timeline in seconds.
 const TIMELINE_SECONDS: u64 = 1;
 
-const INDEX: &str = "profile    CPU time (?seconds=30)
-heap       memory in use
-goroutine  stacks of all threads (?debug=1 for text)
-trace      what each thread computes when (?seconds=1), for https://ui.perfetto.dev
-cmdline    command line of the agent
+const INDEX: &str = "profile    CPU time by thread (?seconds=30)
+heap       resident memory by mapping
+goroutine  threads and their states (?debug=1 for text)
+trace      CPU time by thread over time (?seconds=1), for https://ui.perfetto.dev
+cmdline    flags of the agent, without their values
+
+The profiles have no call stacks. For those, use perf or heaptrack.
 ";
 
-impl From<SamplerError> for Failure {
-    fn from(error: SamplerError) -> Self {
-        Self::internal(error.to_string())
-    }
+/// Returns the command line without the values of flags, which can be tokens, keys and passwords.
+fn command_line(words: impl Iterator<Item = String>) -> String {
+    let is_flag = |word: &str| word.starts_with('-') && word.chars().all(|c| c == '-' || c.is_ascii_lowercase());
+    let shown = |(at, word): (usize, String)| match word.split_once('=') {
+        Some((flag, _)) if is_flag(flag) => format!("{flag}=hidden"),
+        None if at < 2 || is_flag(&word) => word,
+        _ => "hidden".to_owned(),
+    };
+    words.enumerate().map(shown).collect::<Vec<_>>().join("\0")
 }
 
 fn seconds(call: &Call<'_>, default: u64) -> Result<Duration, Failure> {
@@ -49,18 +56,19 @@ pub async fn handle(call: &Call<'_>) -> Answer {
     let (bytes, kind) = match call.path_suffix {
         b"" => return Ok(Reply::text(StatusCode::OK, INDEX)),
         b"cmdline" => {
-            let words: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-            return Ok(Reply::text(StatusCode::OK, words.join("\0")));
+            let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+            return Ok(Reply::text(StatusCode::OK, command_line(words)));
         }
         b"goroutine" if !matches!(call.query.text("debug"), "" | "0") => {
-            return Ok(Reply::text(StatusCode::OK, profile::threads_as_text().await?));
+            (profile::threads_as_text().map(String::into_bytes), "text/plain; charset=utf-8")
         }
-        b"profile" => (profile::cpu(seconds(call, CPU_SECONDS)?).await?, "application/octet-stream"),
-        b"heap" => (profile::memory().await?, "application/octet-stream"),
-        b"goroutine" => (profile::threads().await?, "application/octet-stream"),
-        b"trace" => (profile::timeline(seconds(call, TIMELINE_SECONDS)?).await?, "application/json"),
+        b"profile" => (profile::cpu(seconds(call, CPU_SECONDS)?).await, "application/octet-stream"),
+        b"heap" => (profile::memory(), "application/octet-stream"),
+        b"goroutine" => (profile::threads(), "application/octet-stream"),
+        b"trace" => (profile::timeline(seconds(call, TIMELINE_SECONDS)?).await, "application/json"),
         _ => return Err(Failure::new(StatusCode::NOT_FOUND, format!("Unknown profile. Available profiles:\n{INDEX}"))),
     };
+    let bytes = bytes.map_err(|error| Failure::internal(format!("cannot read /proc for the profile: {error}")))?;
     let reply = Reply::text(StatusCode::OK, bytes);
     Ok(reply.with_header(http::header::CONTENT_TYPE, HeaderValue::from_static(kind)))
 }

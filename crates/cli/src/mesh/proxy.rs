@@ -8,7 +8,6 @@ use nix::sys::resource::{getrlimit, setrlimit};
 use proxy::registration::{SelfRegistration, settings_of, sidecar_of};
 use proxy::{Inbound, ProxyConfig, Upstream, UpstreamKind};
 use telemetry::log;
-use telemetry::profile::heap;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -93,7 +92,6 @@ fn run(parsed: &Parsed) -> Outcome {
 
 /// Starts the log and runs a proxy. The token that it gets is cancelled at SIGINT and SIGTERM.
 pub(super) fn start(parsed: &Parsed, run: impl AsyncFnOnce(CancellationToken) -> Result<(), String>) -> Outcome {
-    heap::exclude_this_thread();
     let level = parsed.text("log-level").unwrap_or("INFO").to_owned();
     log::start(log::LogSettings { level, json: parsed.is_set("log-json"), ..log::LogSettings::default() })
         .map_err(|error| Failure::new(format!("{error:#}")))?;
@@ -102,11 +100,7 @@ pub(super) fn start(parsed: &Parsed, run: impl AsyncFnOnce(CancellationToken) ->
         tracing::warn!(target: "agent::proxy", %error, "cannot raise the limit of open files");
     }
     let workers = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(workers)
-        .on_thread_start(heap::exclude_this_thread)
-        .enable_all()
-        .build();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
     let runtime = runtime.map_err(|error| Failure::new(format!("Error starting the runtime: {error}")))?;
     let ended = runtime.block_on(async {
         let stop = CancellationToken::new();

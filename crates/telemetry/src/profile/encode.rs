@@ -7,18 +7,16 @@ use std::time::{Duration, SystemTime};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use super::symbols::Symbols;
-
 /// Type and unit of a value.
 #[derive(Clone, Copy)]
 pub struct ValueType(pub &'static str, pub &'static str);
 
-/// Stack with its values.
+/// Named part of the process with its values.
 pub struct Row {
-    /// Addresses, innermost first.
-    pub stack: Vec<u64>,
+    /// Name, which pprof shows as that of a function.
+    pub name: String,
     /// Values, one for each type.
-    pub values: Vec<i64>,
+    pub values: Vec<u64>,
 }
 
 /// Contents of a profile.
@@ -28,7 +26,7 @@ pub struct Contents {
     /// Samples.
     pub rows: Vec<Row>,
     /// Interval between two samples.
-    pub period: (ValueType, i64),
+    pub period: (ValueType, u64),
     /// Duration.
     pub duration: Duration,
     /// Start time.
@@ -83,55 +81,24 @@ impl Strings {
     }
 }
 
-/// Encodes a profile with the function names of this program.
-pub fn profile(contents: &Contents, symbols: &Symbols) -> Vec<u8> {
+/// Encodes a profile.
+pub fn profile(contents: &Contents) -> Vec<u8> {
     let (mut profile, mut strings) = (Message::default(), Strings(HashMap::from([(String::new(), 0)])));
     for value in contents.values {
         profile.bytes(1, &strings.value_type(*value));
     }
-    let mut locations: HashMap<u64, u64> = HashMap::new();
-    for row in &contents.rows {
-        let ids = row.stack.iter().map(|address| {
-            let next = locations.len() as u64 + 1;
-            *locations.entry(*address).or_insert(next)
-        });
-        let mut sample = Message::default();
-        sample.numbers(1, ids);
-        sample.numbers(2, row.values.iter().map(|value| *value as u64));
+    // Each row is a sample with one location and one function, which all have the same ID.
+    for (id, row) in (1..).zip(&contents.rows) {
+        let [mut sample, mut location, mut line, mut function] = std::array::from_fn(|_| Message::default());
+        sample.numbers(1, std::iter::once(id));
+        sample.numbers(2, row.values.iter().copied());
         profile.bytes(2, &sample.0);
-    }
-    let mut mapping = Message::default();
-    mapping.number(1, 1);
-    mapping.number(2, symbols.mapping.start);
-    mapping.number(3, symbols.mapping.end);
-    mapping.number(4, symbols.mapping.offset);
-    mapping.number(5, strings.number(&symbols.mapping.file));
-    mapping.number(7, u64::from(!symbols.is_empty()));
-    profile.bytes(3, &mapping.0);
-    // Set both the name and the system name: pprof shortens names without a system name as if they were C++.
-    let mut functions: HashMap<u64, (u64, u64)> = HashMap::new();
-    for (address, id) in &locations {
-        let mut location = Message::default();
-        location.number(1, *id);
-        if (symbols.mapping.start..symbols.mapping.end).contains(address) {
-            location.number(2, 1);
-        }
-        location.number(3, *address);
-        if let Some(name) = symbols.name(*address) {
-            let name = strings.number(&name);
-            let mangled = strings.number(&symbols.mangled(*address).unwrap_or_default());
-            let next = functions.len() as u64 + 1;
-            let mut line = Message::default();
-            line.number(1, functions.entry(name).or_insert((next, mangled)).0);
-            location.bytes(4, &line.0);
-        }
+        line.number(1, id);
+        location.number(1, id);
+        location.bytes(4, &line.0);
         profile.bytes(4, &location.0);
-    }
-    for (name, (id, mangled)) in &functions {
-        let mut function = Message::default();
-        function.number(1, *id);
-        function.number(2, *name);
-        function.number(3, *mangled);
+        function.number(1, id);
+        function.number(2, strings.number(&row.name));
         profile.bytes(5, &function.0);
     }
     let period = strings.value_type(contents.period.0);
@@ -142,7 +109,7 @@ pub fn profile(contents: &Contents, symbols: &Symbols) -> Vec<u8> {
     profile.number(9, time.as_nanos() as u64);
     profile.number(10, contents.duration.as_nanos() as u64);
     profile.bytes(11, &period);
-    profile.number(12, contents.period.1 as u64);
+    profile.number(12, contents.period.1);
     zipped(&profile.0)
 }
 

@@ -1,131 +1,108 @@
-//! Profiles of the running agent in the format of `go tool pprof`: CPU time, live memory and the stacks of all threads.
+//! Profiles of the running agent in the format of `go tool pprof`: CPU time by thread, and memory by mapping.
 //!
-//! The only overhead without an active profile is the byte count of the allocator ([`heap`]).
+//! They come from the kernel's counters and have no call stacks, because those need signal handlers or a custom
+//! allocator, which safe Rust cannot provide.
 
 mod encode;
-pub mod heap;
-mod recording;
-mod sampler;
-mod stack;
-mod symbols;
-mod timeline;
+mod usage;
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
+use std::io;
 use std::time::{Duration, SystemTime};
 
-use encode::{Contents, Row, ValueType};
-use recording::Sample;
-use symbols::Symbols;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
 
-pub use sampler::SamplerError;
+use encode::{Contents, Row, ValueType};
+use usage::{TICK_NANOS, Thread};
 
 /// Maximum duration of a CPU profile or timeline.
 pub const DURATION_MAX: Duration = Duration::from_secs(3600);
+/// Minimum interval between two readings.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// Maximum number of readings of one profile.
+const READINGS_MAX: u32 = 600;
 
-/// Records a CPU profile.
-///
-/// # Errors
-/// If another CPU profile is being recorded, or the system rejects the timer.
-pub async fn cpu(duration: Duration) -> Result<Vec<u8>, SamplerError> {
-    let samples = sampler::record(&sampler::PROFILE, duration).await?;
-    let period = sampler::PERIOD.as_nanos() as i64;
-    let rows = counted(&samples).into_iter().map(|(stack, count)| Row { stack, values: vec![count, count * period] });
-    let contents = Contents {
-        values: &[ValueType("samples", "count"), ValueType("cpu", "nanoseconds")],
-        rows: rows.collect(),
-        period: (ValueType("cpu", "nanoseconds"), period),
-        duration,
-        time: SystemTime::now(),
-    };
-    apart(move || encode::profile(&contents, &Symbols::of_this_program())).await
+/// CPU time of one interval in nanoseconds, by thread name.
+struct Reading {
+    at: Duration,
+    nanos: BTreeMap<String, u64>,
 }
 
-/// Runs slow work on a blocking thread, because the symbol table is large.
-async fn apart<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, SamplerError> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| SamplerError::System(error.into()))
-}
-
-/// Estimates the memory in use by allocation stack.
-///
-/// # Errors
-/// If the agent is shutting down.
-pub async fn memory() -> Result<Vec<u8>, SamplerError> {
-    apart(memory_now).await
-}
-
-fn memory_now() -> Vec<u8> {
-    // Collect the blocks first, so that they do not include the symbol table.
-    let blocks = heap::live();
-    let symbols = Symbols::of_this_program();
-    let is_of_allocator = |name: String| name.contains("profile::heap::") || name.starts_with("__rustc::");
-    let is_allocator = |address: &u64| symbols.name(*address).is_some_and(is_of_allocator);
-    let row = |(stack, size): (Vec<u64>, usize)| {
-        let bytes = size.max(heap::SAMPLE_BYTES);
-        let caller = stack.iter().rposition(is_allocator).map_or(0, |last| last + 1);
-        Row { stack: stack[caller..].to_vec(), values: vec![(bytes / size.max(1)) as i64, bytes as i64] }
-    };
-    let contents = Contents {
-        values: &[ValueType("inuse_objects", "count"), ValueType("inuse_space", "bytes")],
-        rows: blocks.into_iter().map(row).collect(),
-        period: (ValueType("space", "bytes"), heap::SAMPLE_BYTES as i64),
-        duration: Duration::ZERO,
-        time: SystemTime::now(),
-    };
-    encode::profile(&contents, &symbols)
-}
-
-/// Records the current stack of each thread.
-///
-/// # Errors
-/// If the stacks are already being recorded, or the threads cannot be listed.
-pub async fn threads() -> Result<Vec<u8>, SamplerError> {
-    let rows = counted(&sampler::threads().await?).into_iter().map(|(stack, count)| Row { stack, values: vec![count] });
-    let contents = Contents {
-        values: &[ValueType("threads", "count")],
-        rows: rows.collect(),
-        period: (ValueType("threads", "count"), 1),
-        duration: Duration::ZERO,
-        time: SystemTime::now(),
-    };
-    apart(move || encode::profile(&contents, &Symbols::of_this_program())).await
-}
-
-/// Returns the current stack of each thread as text.
-///
-/// # Errors
-/// See [`threads`].
-pub async fn threads_as_text() -> Result<String, SamplerError> {
-    let samples = sampler::threads().await?;
-    apart(move || as_text(&samples)).await
-}
-
-fn as_text(samples: &[Sample]) -> String {
-    let (symbols, mut text) = (Symbols::of_this_program(), String::new());
-    for sample in samples {
-        text.push_str(&format!("thread {} ({}):\n", sample.thread, timeline::thread_name(sample.thread)));
-        for address in &sample.stack {
-            text.push_str(&format!("    {}\n", symbols.name(*address).unwrap_or_else(|| format!("{address:#x}"))));
+/// Reads the CPU time of all threads at intervals.
+async fn record(duration: Duration) -> io::Result<Vec<Reading>> {
+    let (started, interval) = (Instant::now(), INTERVAL_MIN.max(duration / READINGS_MAX));
+    let (mut before, mut readings) = (usage::threads()?, Vec::new());
+    while readings.is_empty() || started.elapsed() < duration {
+        sleep(interval).await;
+        let (now, mut nanos) = (usage::threads()?, BTreeMap::new());
+        for (id, thread) in &now {
+            let used = thread.cpu_nanos.saturating_sub(before.get(id).map_or(0, |earlier| earlier.cpu_nanos));
+            *nanos.entry(thread.name.clone()).or_default() += used;
         }
-        text.push('\n');
+        readings.push(Reading { at: started.elapsed(), nanos });
+        before = now;
     }
-    text
+    Ok(readings)
 }
 
-/// Records the CPU activity of each thread over time, in the trace event format of Perfetto and `chrome://tracing`.
+/// Encodes a profile with one type of values.
+fn encoded(kind: &'static [ValueType; 1], values: BTreeMap<String, u64>, period: u64, duration: Duration) -> Vec<u8> {
+    let rows = values.into_iter().map(|(name, value)| Row { name, values: vec![value] }).collect();
+    encode::profile(&Contents { values: kind, rows, period: (kind[0], period), duration, time: SystemTime::now() })
+}
+
+/// Records the CPU time of each group of threads.
 ///
 /// # Errors
-/// If another timeline is being recorded, or the system rejects the timer.
-pub async fn timeline(duration: Duration) -> Result<Vec<u8>, SamplerError> {
-    let samples = sampler::record(&sampler::TIMELINE, duration).await?;
-    apart(move || timeline::events(&samples, &Symbols::of_this_program())).await
+/// If `/proc` cannot be read.
+pub async fn cpu(duration: Duration) -> io::Result<Vec<u8>> {
+    let mut total = BTreeMap::new();
+    for (name, nanos) in record(duration).await?.into_iter().flat_map(|reading| reading.nanos) {
+        *total.entry(name).or_default() += nanos;
+    }
+    Ok(encoded(&[ValueType("cpu", "nanoseconds")], total, TICK_NANOS, duration))
 }
 
-fn counted(samples: &[Sample]) -> HashMap<Vec<u64>, i64> {
-    let mut counts = HashMap::new();
-    for sample in samples {
-        *counts.entry(sample.stack.clone()).or_default() += 1;
+/// Returns the resident memory of each mapping.
+///
+/// # Errors
+/// If `/proc` cannot be read.
+pub fn memory() -> io::Result<Vec<u8>> {
+    Ok(encoded(&[ValueType("inuse_space", "bytes")], usage::memory()?, 1, Duration::ZERO))
+}
+
+/// Returns the number of threads by name and state.
+///
+/// # Errors
+/// If `/proc` cannot be read.
+pub fn threads() -> io::Result<Vec<u8>> {
+    let mut counts = BTreeMap::new();
+    for Thread { name, state, .. } in usage::threads()?.into_values() {
+        *counts.entry(format!("{name}: {state}")).or_default() += 1;
     }
-    counts
+    Ok(encoded(&[ValueType("threads", "count")], counts, 1, Duration::ZERO))
+}
+
+/// Returns one line for each thread.
+///
+/// # Errors
+/// If `/proc` cannot be read.
+pub fn threads_as_text() -> io::Result<String> {
+    let line = |(id, Thread { name, state, cpu_nanos })| {
+        format!("thread {id} ({name}): {state}, CPU time {:?}\n", Duration::from_nanos(cpu_nanos))
+    };
+    Ok(usage::threads()?.into_iter().map(line).collect())
+}
+
+/// Records the CPU time of each group of threads over time, as counters in the trace event format of Perfetto.
+///
+/// # Errors
+/// If `/proc` cannot be read.
+pub async fn timeline(duration: Duration) -> io::Result<Vec<u8>> {
+    let event = |Reading { at, nanos }| json!({"ph": "C", "name": "CPU nanoseconds", "pid": 1, "ts": at.as_micros() as u64, "args": nanos});
+    let events: Vec<_> = record(duration).await?.into_iter().map(event).collect();
+    Ok(json!({"displayTimeUnit": "ms", "traceEvents": events}).to_string().into_bytes())
 }
 
 #[cfg(test)]
