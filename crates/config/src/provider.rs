@@ -81,7 +81,8 @@ impl Provider {
     /// Reads an entry; `None` if it is an address.
     #[must_use]
     pub fn parse(entry: &str) -> Option<Self> {
-        let mut arguments = pairs(entry);
+        let pairs = arguments(entry).into_iter().map(|(name, value, _)| (name.to_owned(), value));
+        let mut arguments: BTreeMap<String, String> = pairs.collect();
         let name = arguments.remove("provider")?;
         Some(Self { name, arguments })
     }
@@ -109,9 +110,10 @@ impl Provider {
     }
 }
 
-/// `key=value` words. A value may be in single or double quotes, and a backslash keeps a quote in it.
-fn pairs(entry: &str) -> BTreeMap<String, String> {
-    let (mut pairs, mut rest) = (BTreeMap::new(), entry.trim());
+/// Returns the name, the value and the written value of each `key=value` word. A value may be in single or double
+/// quotes, and a backslash keeps a quote in it.
+pub(crate) fn arguments(entry: &str) -> Vec<(&str, String, &str)> {
+    let (mut pairs, mut rest) = (Vec::new(), entry.trim());
     while !rest.is_empty() {
         let Some((key, after)) = rest.split_once('=') else { break };
         let (value, next) = match after.chars().next().filter(|first| ['"', '\''].contains(first)) {
@@ -121,7 +123,7 @@ fn pairs(entry: &str) -> BTreeMap<String, String> {
                 (value.to_owned(), next)
             }
         };
-        pairs.insert(key.trim().to_owned(), value);
+        pairs.push((key.trim(), value, after[..after.len() - next.len()].trim_end()));
         rest = next.trim_start();
     }
     pairs

@@ -225,12 +225,14 @@ impl<'a> Parser<'a> {
         let rest = &self.text[self.at..];
         let end = rest.find(|c: char| !(c.is_ascii_alphanumeric() || "_-+.".contains(c))).unwrap_or(rest.len());
         let word = &rest[..end];
+        // A long word can be a token, and errors are logged.
+        let shown = if word.len() > 12 { format!("{}...", &word[..4]).into() } else { std::borrow::Cow::from(word) };
         let value = match word {
             "" => return Err(self.unexpected("value")),
             "true" => Value::Bool(true),
             "false" => Value::Bool(false),
             "null" => Value::Null,
-            _ => number(word).ok_or_else(|| self.error(format!("{word:?} is no value; text needs quotes")))?,
+            _ => number(word).ok_or_else(|| self.error(format!("{shown:?} is no value; text needs quotes")))?,
         };
         self.at += end;
         Ok(value)
@@ -417,6 +419,7 @@ mod tests {
             ("a = \"x", "At 1:5: literal not terminated, '\"' expected"),
             ("a {\n b = 1\n", "At 3:1: \"}\" expected, found the end of the file"),
             ("a: b", "At 1:4: \"b\" is no value; text needs quotes"),
+            ("a = 5ec2e700-0000-4000", "At 1:5: \"5ec2...\" is no value; text needs quotes"),
             ("a = [1 2]", "At 1:8: \",\" or \"]\" expected, found '2'"),
             ("/* x", "At 1:1: comment not closed, \"*/\" expected"),
             ("a = 1 }", "At 1:7: key expected, found '}'"),

@@ -4,6 +4,7 @@ use model::{format_duration, parse_nanos};
 use serde_json::{Map, Value, json};
 
 use super::HIDDEN;
+use super::secrets::hide_named;
 use crate::config::Config;
 
 /// Default limit for the output of a check, in bytes. The agent's own limit also applies.
@@ -79,7 +80,7 @@ fn proxy(proxy: &Value) -> Value {
         })
     });
     json!({
-        "Config": field_or(proxy, "Config", json!({})),
+        "Config": hide_named(&field_or(proxy, "Config", json!({}))),
         "DestinationServiceID": field_or(proxy, "DestinationServiceID", ""),
         "DestinationServiceName": field_or(proxy, "DestinationServiceName", ""),
         "Expose": {"Checks": field_or(&proxy["Expose"], "Checks", false), "Paths": paths.collect::<Vec<_>>()},
@@ -130,7 +131,7 @@ fn common_check(check: &Value, output_max_size: usize) -> Map<String, Value> {
         "TCP",
     ];
     let mut rendered: Map<String, Value> =
-        TEXTS.iter().map(|field| ((*field).to_owned(), field_or(check, field, ""))).collect();
+        TEXTS.iter().map(|field| ((*field).to_owned(), hide_named(&field_or(check, field, "")))).collect();
     for field in ["DeregisterCriticalServiceAfter", "Interval", "TTL", "Timeout"] {
         let nanos = check[field].as_str().and_then(|text| parse_nanos(text).ok());
         let nanos = nanos.and_then(|nanos| u64::try_from(nanos).ok()).unwrap_or_default();
@@ -142,7 +143,7 @@ fn common_check(check: &Value, output_max_size: usize) -> Map<String, Value> {
     for field in ["FailuresBeforeCritical", "SuccessBeforePassing"] {
         rendered.insert(field.to_owned(), field_or(check, field, 0));
     }
-    rendered.insert("Header".to_owned(), field_or(check, "Header", json!({})));
+    rendered.insert("Header".to_owned(), hide_named(&field_or(check, "Header", json!({}))));
     rendered.insert("OutputMaxSize".to_owned(), field_or(check, "OutputMaxSize", output_max_size));
     rendered.insert("ScriptArgs".to_owned(), field_or(check, "Args", json!([])));
     rendered

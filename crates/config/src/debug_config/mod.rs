@@ -3,6 +3,7 @@
 
 mod cipher_suites;
 mod definitions;
+mod secrets;
 mod table;
 
 use std::net::{IpAddr, SocketAddr};
@@ -99,11 +100,7 @@ fn duration(text: &str) -> Value {
 /// Hides the secret values in an entry such as `provider=aws secret_access_key=...`.
 fn without_secrets(item: &Value) -> Value {
     let Some(text) = item.as_str().filter(|text| text.contains("provider=")) else { return item.clone() };
-    let words = text.split(' ').map(|word| match word.split_once('=') {
-        Some((name, _)) if is_secret(name) => format!("{name}={HIDDEN}"),
-        _ => word.to_owned(),
-    });
-    words.collect::<Vec<_>>().join(" ").into()
+    secrets::hide_arguments(text).into()
 }
 
 /// Returns whether a value with this name is a secret, by Consul's rule.

@@ -2,7 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{HIDDEN, cipher_suites, definitions, is_secret, port, url, urls};
+use super::secrets::hide_named;
+use super::{cipher_suites, definitions, port, url, urls};
 use crate::config::Config;
 use crate::load::MergedValues;
 
@@ -312,14 +313,12 @@ fn object(value: &Value) -> Map<String, Value> {
 
 fn config_entries(_: &Config, settings: &MergedValues) -> Value {
     let entries = object(settings.get("config_entries"));
-    entries.get("bootstrap").cloned().unwrap_or_else(|| json!([]))
+    entries.get("bootstrap").map_or_else(|| json!([]), hide_named)
 }
 
 fn ca_config(_: &Config, settings: &MergedValues) -> Value {
-    let rendered = object(settings.get("connect.ca_config")).into_iter().map(|(key, value)| {
-        let value = if is_secret(&key) && value.is_string() { HIDDEN.into() } else { value };
-        (ca_key(&key), value)
-    });
+    let hidden = hide_named(settings.get("connect.ca_config"));
+    let rendered = object(&hidden).into_iter().map(|(key, value)| (ca_key(&key), value));
     Value::Object(rendered.collect())
 }
 

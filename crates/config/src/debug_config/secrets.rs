@@ -1,0 +1,69 @@
+//! Secrets inside of free-form values, such as the headers of a check or the settings of a provider.
+
+use serde_json::Value;
+
+use super::{HIDDEN, is_secret};
+
+/// Names of secrets that Consul's rule misses.
+const MORE_NAMES: [&str; 4] = ["authorization", "cookie", "credential", "jwt"];
+
+/// Hides all texts under the name of a secret, at any depth. Numbers such as `PrivateKeyBits` stay.
+pub(super) fn hide_named(value: &Value) -> Value {
+    hide(value, false)
+}
+
+fn hide(value: &Value, is_hidden: bool) -> Value {
+    match value {
+        Value::String(_) if is_hidden => HIDDEN.into(),
+        Value::String(text) => without_password(text).into(),
+        Value::Array(items) => items.iter().map(|item| hide(item, is_hidden)).collect(),
+        Value::Object(fields) => {
+            let is_named =
+                |name: &str| is_secret(name) || MORE_NAMES.iter().any(|part| name.to_lowercase().contains(part));
+            fields.iter().map(|(name, value)| (name.clone(), hide(value, is_hidden || is_named(name)))).collect()
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
+    }
+}
+
+/// Hides the password in a URL. Other texts stay as they are.
+fn without_password(text: &str) -> String {
+    let hidden = || {
+        let (scheme, rest) = text.split_once("://")?;
+        let (user_info, _) = rest[..rest.find(['/', '?', '#']).unwrap_or(rest.len())].rsplit_once('@')?;
+        Some(format!("{scheme}://{}:{HIDDEN}{}", user_info.split_once(':')?.0, &rest[user_info.len()..]))
+    };
+    hidden().unwrap_or_else(|| text.to_owned())
+}
+
+/// Hides the secret values in an entry such as `provider=aws secret_access_key=...`.
+pub(super) fn hide_arguments(entry: &str) -> String {
+    let shown = |(name, value, written): (&str, String, &str)| match is_secret(name) {
+        true => format!("{name}={HIDDEN}"),
+        false if written == value => format!("{name}={}", without_password(written)),
+        false => format!("{name}={:?}", without_password(&value)),
+    };
+    crate::provider::arguments(entry).into_iter().map(shown).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn secrets_are_hidden_at_any_depth() {
+        let given = json!({"auth_method": [{"params": {"secret_id": "x", "role": "r"}}], "private_key_bits": 256,
+            "Authorization": ["x"], "address": "https://user:x@vault/a@b"});
+        let shown = json!({"auth_method": [{"params": {"secret_id": "hidden", "role": "r"}}], "private_key_bits": 256,
+            "Authorization": ["hidden"], "address": "https://user:hidden@vault/a@b"});
+        assert_eq!(hide_named(&given), shown);
+    }
+
+    #[test]
+    fn quoted_secrets_are_hidden_completely() {
+        let entry = "provider=os password='x y=z' tag_value=\"a b\"\tsecret=x";
+        assert_eq!(hide_arguments(entry), r#"provider=os password=hidden tag_value="a b" secret=hidden"#);
+    }
+}
