@@ -123,7 +123,14 @@ impl Cluster {
         let mut body = self.send_request(Method::GET, "/v1/snapshot", Vec::new()).await?.into_body();
         let partial = path.with_extension("partial");
         let writing = || format!("cannot write {}", partial.display());
-        let mut file = tokio::fs::File::create(&partial).await.with_context(writing)?;
+        let mut file = tokio::fs::File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&partial)
+            .await
+            .with_context(writing)?;
         let mut length = 0;
         while let Some(frame) = body.frame().await {
             let frame = frame.context("the snapshot is truncated")?;

@@ -1,5 +1,6 @@
 //! `kubectl consul report`: diagnostic data, with one file per topic. Secrets are not read.
 
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
@@ -33,7 +34,10 @@ const KINDS: &[(&str, &str, &str)] = &[
 
 /// Writes the report to a new directory. Files that cannot be collected contain the error instead.
 pub(crate) async fn write(cluster: &Cluster, dir: &Path) -> Result<String> {
-    std::fs::create_dir(dir).with_context(|| format!("cannot create the directory {}", dir.display()))?;
+    std::fs::DirBuilder::new()
+        .mode(0o700)
+        .create(dir)
+        .with_context(|| format!("cannot create the directory {}", dir.display()))?;
     let put = |name: &str, text: &str| {
         std::fs::write(dir.join(name), text).with_context(|| format!("cannot write {name} in {}", dir.display()))
     };

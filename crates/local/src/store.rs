@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -137,7 +137,7 @@ impl Store {
         let checks = data_dir.join("checks");
         let store = Self { services: data_dir.join("services"), states: checks.join("state"), checks };
         for dir in [&store.services, &store.states] {
-            fs::create_dir_all(dir).map_err(StoreError::new("create", dir))?;
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(StoreError::new("create", dir))?;
         }
         Ok(store)
     }

@@ -2,6 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -149,7 +150,7 @@ impl AccessLog {
     /// Opens the log. A file that cannot be opened is reported in the log of the proxy.
     #[must_use]
     pub fn open(settings: &AccessLogSettings) -> Self {
-        let open = |path: &str| match OpenOptions::new().append(true).create(true).open(path) {
+        let open = |path: &str| match OpenOptions::new().append(true).create(true).mode(0o640).open(path) {
             Ok(file) => Some(Arc::new(Mutex::new(file))),
             Err(error) => {
                 tracing::error!(target: "agent::proxy", path, %error, "cannot write the access log");

@@ -148,7 +148,14 @@ impl Bucket {
             if head.status != StatusCode::OK {
                 return read_body(head.status, body).await.map(drop);
             }
-            let mut target = tokio::fs::File::create(file).await.map_err(writing)?;
+            let mut target = tokio::fs::File::options()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(file)
+                .await
+                .map_err(writing)?;
             while let Some(frame) = body.frame().await {
                 let frame = frame.map_err(|error| retryable(error.to_string()))?;
                 if let Some(bytes) = frame.data_ref() {

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{BufReader, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use client::{Client, QueryOptions, SaveError, os_error_text};
@@ -92,7 +93,9 @@ async fn save_to(client: &Client, options: &QueryOptions, unverified: &Path, pat
     let writing = |error: &std::io::Error| {
         format!("Error writing unverified snapshot file: open {}: {}", unverified.display(), os_error_text(error))
     };
-    let mut file = File::create_new(unverified).map_err(|error| writing(&error))?;
+    // A snapshot contains all tokens and the key of the CA.
+    let created = File::options().write(true).create_new(true).mode(0o600).open(unverified);
+    let mut file = created.map_err(|error| writing(&error))?;
     let mut progress = Progress::new("saved", None);
     let saved = client.snapshot_save(options, |bytes| {
         progress.add(bytes.len());
