@@ -155,8 +155,9 @@ impl AutoConfigClient<'_> {
     async fn request_from(&self, address: SocketAddr, by: &AutoConfigMethod) -> Result<AutoConfigResult> {
         let dial = self.tls.dial_without_client_cert().map_err(anyhow::Error::msg)?;
         let connection = Connection::open(
+            Some(self.config.bind_addr),
             address,
-            HandshakeRequest { connection_kind: ConnectionKind::AutoConfig, server: None },
+            HandshakeRequest { connection_kind: ConnectionKind::AutoConfig, server: None, is_from_server: false },
             dial,
         )
         .await?;

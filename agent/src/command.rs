@@ -1,6 +1,5 @@
 //! The command `consul agent`: sets up logging, node ID, banner and runtime, and returns the exit code.
 
-use std::fs;
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -8,6 +7,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
+use budget::threads::Protocol;
 use cli::agent::parse_with;
 use config::{AutoConfigMethod, Config, Loaded, Source};
 use model::version::{CONCORD_VERSION, CONSUL_API_VERSION};
@@ -15,7 +15,7 @@ use telemetry::log::{self, FileSettings, RotatingFile, Syslog};
 use tokio::runtime::Runtime;
 
 use crate::agent::ReadAgain;
-use crate::data_dir::check_layout;
+use crate::data_dir::{check_layout, create_private, restrict_access};
 
 /// Maximum number of worker threads of a client agent. It mainly forwards requests, so memory matters more than speed.
 const CLIENT_WORKERS_MAX: usize = 2;
@@ -43,7 +43,13 @@ pub fn start(words: &[String], file: Option<Source>) -> ExitCode {
 
 /// Runs the agent. From here on, all messages go to the log.
 fn run(runtime: &Runtime, loaded: Loaded, read_again: ReadAgain) -> ExitCode {
-    let code = match runtime.block_on(crate::agent::run(loaded, read_again)) {
+    let run = || {
+        let raft = loaded.config.server.then(|| Protocol::Raft.reserve_threads(STACK_BYTES)).transpose();
+        let _raft = raft.context("cannot start threads")?;
+        let _gossip = Protocol::Gossip.reserve_threads(STACK_BYTES).context("cannot start threads")?;
+        runtime.block_on(crate::agent::run(loaded, read_again))
+    };
+    let code = match run() {
         Ok(ending) => ending.exit_code(),
         Err(error) => {
             tracing::error!(target: "agent::agent", "Error starting agent: error=\"{error:#}\"");
@@ -69,11 +75,12 @@ fn workers(server: bool) -> usize {
 fn prepare(mut loaded: Loaded) -> Result<(Loaded, Runtime)> {
     let config = &mut loaded.config;
     if let Some(dir) = &config.data_dir {
-        fs::create_dir_all(dir).with_context(|| format!("cannot create the data directory {}", dir.display()))?;
+        create_private(dir).with_context(|| format!("cannot create the data directory {}", dir.display()))?;
         if config.server {
             raft::storage::RaftFiles::new(dir).refuse_consul()?;
         }
         check_layout(dir)?;
+        loaded.warnings.extend(restrict_access(dir));
     }
     if config.node_id_from_name && config.node_id.is_none() {
         config.node_id = Some(local::node_id_of_name(&config.datacenter, &config.node_name).to_string());
@@ -154,6 +161,8 @@ fn encryption(config: &Config) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use cli::agent::parse;
 

@@ -1,8 +1,9 @@
 //! Layout version of the data directory. It is stored in a file, so that a program refuses to use a directory with an
-//! unknown layout.
+//! unknown layout. Only the owner can read what the agent stores there.
 
 use std::fs;
 use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use model::version::CONCORD_VERSION;
@@ -14,6 +15,13 @@ pub const LAYOUT: u32 = 1;
 
 /// Name of the file.
 const FILE: &str = "layout.json";
+
+/// Names, without their extensions, of the agent's files and directories. Those of Consul are included.
+const OWN_NAMES: [&str; 10] =
+    ["acl-tokens", "auto-config", "auto-encrypt", "checks", "layout", "node-id", "raft", "serf", "servers", "services"];
+
+/// Permissions of the group and of others.
+const NOT_OWNER: u32 = 0o077;
 
 /// Content of the layout file.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +70,42 @@ pub enum DataDirError {
     },
 }
 
+/// Creates a directory that only the owner can use, if it is missing.
+///
+/// # Errors
+/// Fails when it cannot be created.
+pub fn create_private(dir: &Path) -> io::Result<()> {
+    dir.parent().map_or(Ok(()), fs::create_dir_all)?;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
+}
+
+/// Removes the access of other users to the agent's files, which earlier versions allowed. The directory itself and
+/// unknown files stay as they are, because other programs may share it. Returns a warning for each failure.
+#[must_use]
+pub fn restrict_access(dir: &Path) -> Vec<String> {
+    let is_own = |entry: &fs::DirEntry| {
+        entry.file_name().to_str().and_then(|name| name.split('.').next()).is_some_and(|name| OWN_NAMES.contains(&name))
+    };
+    let mut warnings = Vec::new();
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten().filter(is_own) {
+        if let Err(error) = restrict(&entry.path()) {
+            warnings
+                .push(format!("other users may be able to read {}: {error}; run chmod -R go=", entry.path().display()));
+        }
+    }
+    warnings
+}
+
+/// Restricts a file, or a directory with its contents. Links are not followed.
+fn restrict(path: &Path) -> io::Result<()> {
+    let facts = fs::symlink_metadata(path)?;
+    let mode = facts.permissions().mode();
+    if !facts.is_symlink() && mode & NOT_OWNER != 0 {
+        fs::set_permissions(path, fs::Permissions::from_mode(mode & !NOT_OWNER))?;
+    }
+    if facts.is_dir() { fs::read_dir(path)?.try_for_each(|entry| restrict(&entry?.path())) } else { Ok(()) }
+}
+
 /// Checks the layout of an existing directory. Writes the current version if there is none.
 ///
 /// # Errors
@@ -89,7 +133,7 @@ pub fn check_layout(dir: &Path) -> Result<(), DataDirError> {
 /// Writes the file atomically, so that it is complete even after a power failure.
 fn write(path: &Path, layout: &Layout) -> io::Result<()> {
     let fresh: PathBuf = path.with_extension("new");
-    let mut file = fs::File::create(&fresh)?;
+    let mut file = fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
     file.write_all(serde_json::to_string(layout)?.as_bytes())?;
     file.sync_all()?;
     fs::rename(&fresh, path)

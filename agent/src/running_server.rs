@@ -1,12 +1,13 @@
 //! Parts of a server that client agents do not have: Raft, the RPC listener, membership and the leader's tasks.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use backend::Backend;
 use backend::rate_limit::Rates;
 use backend::tokens::Tokens;
+use budget::threads::Protocol;
 use config::Config;
 use model::{KvHistoryLimits, NodeId, NodeName};
 use raft::node::RaftNode;
@@ -63,7 +64,7 @@ impl RunningServer {
         id: &NodeId,
         network: ServerNetwork<'_>,
         rates: &Arc<Rates>,
-        proxies: mpsc::Sender<ProxyConnection>,
+        proxies: mpsc::Sender<(ProxyConnection, IpAddr)>,
     ) -> Result<Self> {
         let ServerNetwork { connections, directory, tls, peer_sockets } = network;
         let id = Uuid::parse_str(id).with_context(|| format!("the node id {id:?} is not a UUID"))?;
@@ -77,7 +78,9 @@ impl RunningServer {
             recovery: config.recover_raft.clone(),
             ..RaftSettings::new(id, name, address, config.data_dir.clone())
         };
-        let raft = RaftNode::start(settings, state::Store::new(), directory.clone(), connections.clone()).await?;
+        // The tasks of Raft, and the connections that they open, stay on the runtime that starts the node.
+        let start = RaftNode::start(settings, state::Store::new(), directory.clone(), connections.clone());
+        let raft = Protocol::Raft.runtime().spawn(start).await??;
         let reset = config.data_dir.as_ref().map(|dir| dir.join("acl-bootstrap-reset"));
         let hold = config.performance.rpc_hold_timeout;
         let others = Datacenters::new(&config.datacenter, NodeName::new(&config.node_name), tls.clone(), hold);
@@ -88,7 +91,7 @@ impl RunningServer {
             .with_rates(rates.clone())
             .with_mesh(config.connect.enabled)
             .with_auto_config(AutoConfigServer::new(config, tls)?)
-            .with_datacenters(Arc::new(others))
+            .with_datacenters(Arc::new(others.with_source(config.bind_addr)))
             .with_replicator(Replicator::of(config));
         let local = Arc::new(local);
         let counted = local.clone();
@@ -106,7 +109,7 @@ impl RunningServer {
             handshake_timeout: config.tls.internal_rpc.handshake_timeout,
         };
         let listener = Listener::start(bind, id, admission, RpcHandler(local.clone())).await?;
-        let peer_listener = PeerListener::start(peer_sockets, &local, proxies)?;
+        let peer_listener = PeerListener::start(peer_sockets, &local, tls, proxies)?;
         Ok(Self { raft, local, listener, peer_listener })
     }
 

@@ -75,7 +75,7 @@ pub fn wan_name(node: &str, datacenter: &str) -> String {
 /// Returns the path of a gossip file in the data directory.
 fn serf_file(config: &Config, name: &str) -> Result<Option<std::path::PathBuf>> {
     let Some(directory) = config.data_dir.as_ref().map(|dir| dir.join("serf")) else { return Ok(None) };
-    std::fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
+    crate::data_dir::create_private(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
     Ok(Some(directory.join(name)))
 }
 

@@ -3,7 +3,7 @@
 //! All sockets are bound before the agent announces itself, so that a port in use is an error instead of a partly
 //! started agent.
 
-use std::net::{Ipv4Addr, Ipv6Addr, TcpListener as StdListener};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener as StdListener};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
@@ -28,7 +28,7 @@ use model::{Json, NodeName, Token};
 use raft::lock::DataDirLock;
 use raft::node::RaftNode;
 use rpc::directory::Directory;
-use rpc::pool::ConnectionPool;
+use rpc::pool::{ConnectionPool, Origin};
 use rpc::router::Router;
 use rpc::tls::{AgentTls, Role};
 use serf::join::{self, Resolver, RetryJoin};
@@ -103,6 +103,12 @@ impl RunningAgent {
 /// Envoy proxies that can wait for their configuration after the TLS handshake.
 const PROXIES_WAITING_MAX: usize = 64;
 
+/// Returns the connections to the servers of this datacenter.
+fn connection_pool(config: &Config, tls: &Arc<AgentTls>) -> ConnectionPool {
+    let origin = Origin { address: Some(config.bind_addr), is_server: config.server };
+    ConnectionPool::with_tls(tls.clone()).with_origin(origin)
+}
+
 /// Returns the backend of a client agent, which forwards requests to the servers.
 fn remote_backend(config: &Config, connections: ConnectionPool, directory: &Directory, rates: &Arc<Rates>) -> Backend {
     let router = Router::new(config.datacenter.clone(), connections, directory.clone());
@@ -128,7 +134,7 @@ pub(crate) async fn start(
     metrics::start(&config, &tasks, &tls);
     metrics::trace(&config, &tasks)?;
     let tokens = Arc::new(tokens(&config));
-    let connections = ConnectionPool::with_tls(tls.clone());
+    let connections = connection_pool(&config, &tls);
     let directory = Directory::new(connections.clone(), config.data_dir.as_ref().map(|dir| dir.join("servers.json")));
     // A server must accept RPC requests before gossip announces it.
     let server = match config.server {
@@ -191,7 +197,8 @@ pub(crate) async fn start(
 /// Creates the data directory. Returns its lock on clients; on servers, the Raft node holds it.
 fn hold_data_dir(config: &Config) -> Result<Option<DataDirLock>> {
     let Some(dir) = &config.data_dir else { return Ok(None) };
-    std::fs::create_dir_all(dir).with_context(|| format!("cannot create the data directory {}", dir.display()))?;
+    crate::data_dir::create_private(dir)
+        .with_context(|| format!("cannot create the data directory {}", dir.display()))?;
     if config.server { Ok(None) } else { Ok(Some(DataDirLock::take(dir)?)) }
 }
 
@@ -404,7 +411,11 @@ struct Sockets {
 
 impl Sockets {
     /// Binds the sockets. `accepted` are Envoy proxies that connect to the port that a server shares with its peers.
-    fn bind(config: &mut Arc<Config>, tls: &Arc<AgentTls>, accepted: mpsc::Receiver<ProxyConnection>) -> Result<Self> {
+    fn bind(
+        config: &mut Arc<Config>,
+        tls: &Arc<AgentTls>,
+        accepted: mpsc::Receiver<(ProxyConnection, IpAddr)>,
+    ) -> Result<Self> {
         let (http, dns) = (bind_http(config, tls)?, dns_server::bind(&config.dns_addrs())?);
         let http_connections = ConnectionLimiter::new(config.limits.http_max_conns_per_client as usize);
         let tls_sockets = xds_server::bind(config.xds_tls_addrs())?;

@@ -6,6 +6,7 @@
 
 mod address;
 mod agent;
+pub mod attacks;
 mod cluster;
 pub mod conformance;
 mod datacenters;

@@ -37,6 +37,28 @@ impl Usage {
     }
 }
 
+/// Returns the highest resident memory of a process since its start, in MB.
+///
+/// # Panics
+/// Panics when the process does not exist.
+#[must_use]
+pub fn peak_memory_mb(process: u32) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("it runs");
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("it runs");
+    peak.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") / 1000
+}
+
+/// Returns the CPU time of a process since its start.
+///
+/// # Panics
+/// Panics when the process does not exist.
+#[must_use]
+pub fn cpu_time(process: u32) -> std::time::Duration {
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("it runs");
+    let fields = stat.rsplit_once(')').expect("a name").1.split_whitespace().skip(11).take(2);
+    std::time::Duration::from_millis(10 * fields.map(|ticks| ticks.parse::<u64>().expect("a number")).sum::<u64>())
+}
+
 /// Returns the total size of the files in a directory. Files may be deleted in the meantime.
 fn bytes_below(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();

@@ -191,7 +191,7 @@ impl ResponseCache {
             entry.used.store(now, Ordering::Relaxed);
             return Some(entry.seen.clone());
         }
-        if self.burst.load(Ordering::Relaxed) == now {
+        if self.burst.load(Ordering::Relaxed) == now || bounded_cache::key_bytes(key) > bounded_cache::KEY_BYTES_MAX {
             return None;
         }
         entries.retain(|_, entry| !entry.task.is_finished());

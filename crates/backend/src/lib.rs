@@ -2,6 +2,7 @@
 //! caches and rate limits.
 
 pub mod acl_resolver;
+pub mod authentication;
 pub mod ca_client;
 pub mod cache;
 pub mod connection_limit;

@@ -2,12 +2,36 @@
 //!
 //! A full cache evicts entries that were never read first, so that a flood of new keys does not displace those in use.
 //! Entries do not expire: callers store a time with the value. An empty cache reserves no memory for entries.
+//! Callers choose many keys, so a key above [`KEY_BYTES_MAX`] is never stored.
 
 use std::convert::Infallible;
-use std::hash::{Hash, RandomState};
+use std::hash::{Hash, Hasher, RandomState};
 
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
+
+/// Maximum size of a key in any cache, in bytes.
+pub const KEY_BYTES_MAX: usize = 4096;
+
+/// Bytes that each part of a key needs in addition to its content.
+const PART_BYTES: usize = 16;
+
+/// Returns the approximate memory of a key, in bytes. It counts what the key hashes, so no field can be forgotten.
+pub fn key_bytes(key: &impl Hash) -> usize {
+    struct ByteCount(usize);
+    impl Hasher for ByteCount {
+        fn write(&mut self, bytes: &[u8]) {
+            self.0 += PART_BYTES + bytes.len();
+        }
+
+        fn finish(&self) -> u64 {
+            self.0 as u64
+        }
+    }
+    let mut count = ByteCount(0);
+    key.hash(&mut count);
+    count.0
+}
 
 /// Cache with a limit on the total weight of its values.
 pub struct BoundedCache<K, V>(Cache<K, V, ValueWeight<V>, RandomState>);
@@ -46,13 +70,18 @@ impl<K: Eq + Hash + Clone, V: Clone> BoundedCache<K, V> {
 
     /// Returns the value of a key, and creates it if it is missing. Concurrent callers get the same value.
     pub fn get_or_insert_with(&self, key: &K, create: impl FnOnce() -> V) -> V {
+        if key_bytes(key) > KEY_BYTES_MAX {
+            return create();
+        }
         let Ok(value) = self.0.get_or_insert_with(key, || Ok::<_, Infallible>(create()));
         value
     }
 
     /// Adds or replaces a value. Evicts others if the cache is full.
     pub fn insert(&self, key: K, value: V) {
-        self.0.insert(key, value);
+        if key_bytes(&key) <= KEY_BYTES_MAX {
+            self.0.insert(key, value);
+        }
     }
 
     /// Removes the value of a key if it meets a condition.
@@ -89,6 +118,15 @@ mod tests {
         assert_eq!(cache.get(&"key"), Some(90));
         cache.insert("key", 101);
         assert_eq!((cache.get(&"key"), cache.weight()), (None, 0));
+    }
+
+    #[test]
+    fn large_keys_are_not_stored() {
+        let cache = BoundedCache::new(100);
+        for key in [vec!["x".repeat(KEY_BYTES_MAX)], vec![String::new(); KEY_BYTES_MAX / 16]] {
+            cache.insert(key.clone(), 1);
+            assert_eq!((cache.get_or_insert_with(&key, || 2), cache.weight()), (2, 0));
+        }
     }
 
     #[test]

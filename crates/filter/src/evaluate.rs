@@ -1,10 +1,11 @@
 //! Validates an expression against a schema and evaluates it for each row.
 
-use regex::{Regex, RegexBuilder};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::FilterError;
-use crate::limits::{REGEX_BYTES_MAX, REGEX_COUNT_MAX};
+use crate::limits::REGEX_COUNT_MAX;
 use crate::parse::{Comparison, Operator, Syntax, parse};
+use crate::pattern::{Compiler, Matcher};
 use crate::schema::{Kind, Schema};
 use crate::values::{boolean, integer};
 
@@ -40,7 +41,14 @@ pub trait Row {
 
 /// Validated expression for rows of one type.
 #[derive(Debug)]
-pub struct Filter(Node);
+pub struct Filter {
+    root: Node,
+    /// Remaining steps, if they are limited; 0 once they are used up.
+    steps: Option<AtomicU64>,
+}
+
+/// Steps for finding a value in a row.
+const LOOKUP_STEPS: u64 = 8;
 
 #[derive(Debug)]
 enum Node {
@@ -58,7 +66,7 @@ enum Test {
     Has(String),
     Contains(String),
     Empty,
-    Matches(Regex),
+    Matches(Matcher),
 }
 
 impl Filter {
@@ -68,25 +76,74 @@ impl Filter {
     /// Returns the error message of the HTTP API.
     pub fn parse(text: &str, schema: &Schema) -> Result<Self, FilterError> {
         let syntax = parse(text)?;
-        let mut regexes = 0;
-        build(syntax, schema, &mut regexes).map(Self)
+        Ok(Self { root: build(syntax, schema, &mut Compiler::default())?, steps: None })
+    }
+
+    /// Limits the steps of all evaluations together. A step takes about 10 ns at most. The caller must discard the
+    /// results if [`Filter::is_exhausted`] returns true afterwards.
+    #[must_use]
+    pub fn with_steps_max(self, steps: u64) -> Self {
+        Self { steps: Some(AtomicU64::new(steps)), ..self }
+    }
+
+    /// Returns whether the steps were used up.
+    #[must_use]
+    pub fn is_exhausted(&self) -> bool {
+        self.steps.as_ref().is_some_and(|steps| steps.load(Ordering::Relaxed) == 0)
     }
 
     /// Returns whether the row matches the expression.
     #[must_use]
     pub fn matches(&self, row: &dyn Row) -> bool {
-        self.0.matches(row)
+        !self.is_exhausted() && self.holds(&self.root, row)
+    }
+
+    fn holds(&self, node: &Node, row: &dyn Row) -> bool {
+        match node {
+            Node::Or(terms) => terms.iter().any(|term| self.holds(term, row)),
+            Node::And(terms) => terms.iter().all(|term| self.holds(term, row)),
+            Node::Not(inner) => !self.holds(inner, row),
+            Node::Match { path, negated, test } => {
+                row.any(path, &mut |leaf| self.spend(test, leaf) && test.holds(leaf) != *negated)
+            }
+        }
+    }
+
+    /// Takes the steps for a test. Returns false if too few are left.
+    fn spend(&self, test: &Test, leaf: Leaf<'_>) -> bool {
+        let Some(steps) = &self.steps else { return true };
+        let needed = match (test, leaf) {
+            (Test::Matches(matcher), Leaf::Text(text)) => matcher.positions.saturating_mul(text.len() as u64 + 1),
+            (Test::Contains(_), Leaf::Text(text)) => text.len() as u64,
+            (Test::Has(_), Leaf::Texts(list)) => list.len() as u64,
+            _ => 0,
+        };
+        let left = steps.load(Ordering::Relaxed).saturating_sub(needed).saturating_sub(LOOKUP_STEPS);
+        steps.store(left, Ordering::Relaxed);
+        left > 0
     }
 
     /// Returns whether the row matches the expression whatever the values of its missing map keys would be. A comparison
     /// with a missing key is neither true nor false.
     #[must_use]
     pub fn matches_certainly(&self, row: &dyn Row) -> bool {
-        self.0.is_certainly(true, row)
+        self.is_certainly(&self.root, true, row) && !self.is_exhausted()
+    }
+
+    fn is_certainly(&self, node: &Node, wanted: bool, row: &dyn Row) -> bool {
+        let of_term = |term| self.is_certainly(term, wanted, row);
+        match (node, wanted) {
+            (Node::Or(terms), true) | (Node::And(terms), false) => terms.iter().any(of_term),
+            (Node::Or(terms), false) | (Node::And(terms), true) => terms.iter().all(of_term),
+            (Node::Not(inner), _) => self.is_certainly(inner, !wanted, row),
+            (Node::Match { path, .. }, _) => {
+                !row.any(path, &mut |leaf| matches!(leaf, Leaf::Missing)) && self.holds(node, row) == wanted
+            }
+        }
     }
 }
 
-fn build(syntax: Syntax, schema: &Schema, regexes: &mut usize) -> Result<Node, FilterError> {
+fn build(syntax: Syntax, schema: &Schema, regexes: &mut Compiler) -> Result<Node, FilterError> {
     let mut all =
         |terms: Vec<Syntax>| terms.into_iter().map(|term| build(term, schema, regexes)).collect::<Result<Vec<_>, _>>();
     match syntax {
@@ -97,7 +154,7 @@ fn build(syntax: Syntax, schema: &Schema, regexes: &mut usize) -> Result<Node, F
     }
 }
 
-fn build_match(comparison: Comparison, schema: &Schema, regexes: &mut usize) -> Result<Node, FilterError> {
+fn build_match(comparison: Comparison, schema: &Schema, regexes: &mut Compiler) -> Result<Node, FilterError> {
     let Comparison { path, operator, value } = comparison;
     let kind = schema.resolve(&path)?;
     let coerce = |reason| FilterError::Value { value: value.clone(), selector: path.join("."), reason };
@@ -116,15 +173,11 @@ fn build_match(comparison: Comparison, schema: &Schema, regexes: &mut usize) -> 
     Ok(Node::Match { path, negated, test })
 }
 
-fn build_regex(pattern: &str, regexes: &mut usize) -> Result<Regex, FilterError> {
-    *regexes += 1;
-    if *regexes > REGEX_COUNT_MAX {
+fn build_regex(pattern: &str, regexes: &mut Compiler) -> Result<Matcher, FilterError> {
+    if regexes.count >= REGEX_COUNT_MAX {
         return Err(FilterError::TooBig(format!("the expression has more than {REGEX_COUNT_MAX} regular expressions")));
     }
-    RegexBuilder::new(pattern).size_limit(REGEX_BYTES_MAX).dfa_size_limit(REGEX_BYTES_MAX).build().map_err(|error| {
-        let reason = crate::pattern::reason(pattern, &error);
-        FilterError::Regex { pattern: pattern.to_owned(), reason }
-    })
+    regexes.compile(pattern).map_err(|reason| FilterError::Regex { pattern: pattern.to_owned(), reason })
 }
 
 impl Operator {
@@ -138,28 +191,6 @@ impl Operator {
             Self::IsNotEmpty => "Is Not Empty",
             Self::Matches => "Matches",
             Self::NotMatches => "Not Matches",
-        }
-    }
-}
-
-impl Node {
-    fn is_certainly(&self, wanted: bool, row: &dyn Row) -> bool {
-        match (self, wanted) {
-            (Self::Or(terms), true) | (Self::And(terms), false) => terms.iter().any(|it| it.is_certainly(wanted, row)),
-            (Self::Or(terms), false) | (Self::And(terms), true) => terms.iter().all(|it| it.is_certainly(wanted, row)),
-            (Self::Not(inner), _) => inner.is_certainly(!wanted, row),
-            (Self::Match { path, .. }, _) => {
-                !row.any(path, &mut |leaf| matches!(leaf, Leaf::Missing)) && self.matches(row) == wanted
-            }
-        }
-    }
-
-    fn matches(&self, row: &dyn Row) -> bool {
-        match self {
-            Self::Or(terms) => terms.iter().any(|term| term.matches(row)),
-            Self::And(terms) => terms.iter().all(|term| term.matches(row)),
-            Self::Not(inner) => !inner.matches(row),
-            Self::Match { path, negated, test } => row.any(path, &mut |leaf| test.holds(leaf) != *negated),
         }
     }
 }
@@ -178,7 +209,7 @@ impl Test {
             (Self::Empty, Leaf::Texts(list)) => list.is_empty(),
             (Self::Empty, Leaf::Collection { length, .. }) => length == 0,
             (Self::Empty, Leaf::Missing) => true,
-            (Self::Matches(regex), Leaf::Text(text)) => regex.is_match(text),
+            (Self::Matches(matcher), Leaf::Text(text)) => matcher.regex.is_match(text),
             _ => false,
         }
     }

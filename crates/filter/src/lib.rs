@@ -5,6 +5,7 @@
 //! The error messages are those of Consul 1.8.7. This crate does no I/O and does not depend on the data model: each row
 //! type implements [`Row`] in its own crate.
 
+mod cost;
 mod error;
 mod evaluate;
 mod json;
@@ -15,6 +16,7 @@ mod schema;
 mod schemas;
 mod values;
 
+pub use cost::is_expensive;
 pub use error::FilterError;
 pub use evaluate::{Filter, Leaf, Row};
 pub use json::{JsonRow, any_json};

@@ -9,5 +9,18 @@ pub const DEPTH_MAX: usize = 32;
 /// Maximum number of regular expressions in one expression.
 pub const REGEX_COUNT_MAX: usize = 32;
 
-/// Maximum size of a compiled regular expression, in bytes.
+/// Maximum total size of the compiled regular expressions of one expression, in bytes.
 pub const REGEX_BYTES_MAX: usize = 1024 * 1024;
+
+/// Maximum total length of the regular expressions of one expression, in bytes.
+pub const REGEX_TEXT_BYTES_MAX: usize = 16 * 1024;
+
+/// Maximum number of characters that are visited to build the classes of these regular expressions. A class that
+/// ignores case can need all of Unicode, which takes milliseconds.
+pub const REGEX_CLASS_WORK_MAX: u64 = 16 * 0x11_0000;
+
+/// Maximum size of the states that one regular expression caches while it is evaluated, in bytes.
+pub const REGEX_CACHE_BYTES_MAX: usize = 256 * 1024;
+
+/// Maximum length of an expression that is cheap if it has no regular expression, in bytes.
+pub const CHEAP_TEXT_BYTES_MAX: usize = 512;

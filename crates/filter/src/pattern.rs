@@ -1,31 +1,74 @@
 //! User-supplied regular expressions with error messages in Go's format.
 
 use regex::{Regex, RegexBuilder};
+use regex_automata::meta;
+use regex_automata::nfa::thompson::WhichCaptures;
 use regex_syntax::Error;
 use regex_syntax::ast::ErrorKind;
 
-/// Maximum size of a compiled expression, in bytes.
-const SIZE_MAX: usize = 1 << 20;
+use crate::cost::{CompileCost, positions};
+use crate::limits::{REGEX_BYTES_MAX, REGEX_CACHE_BYTES_MAX};
 
 /// Compiles an expression.
 ///
 /// # Errors
 /// Returns a message in Go's format, such as `error parsing regexp: missing closing ]: ...`.
 pub fn compile(pattern: &str) -> Result<Regex, String> {
-    RegexBuilder::new(pattern)
-        .size_limit(SIZE_MAX)
-        .build()
-        .map_err(|error| format!("error parsing regexp: {}", reason(pattern, &error)))
+    let build = || {
+        CompileCost::default().add(pattern)?;
+        let mut builder = RegexBuilder::new(pattern);
+        let built = builder.size_limit(REGEX_BYTES_MAX).dfa_size_limit(REGEX_CACHE_BYTES_MAX).build();
+        built.map_err(|_| {
+            regex_syntax::parse(pattern).map_or_else(|error| reason(pattern, &error), |_| too_large(pattern))
+        })
+    };
+    build().map_err(|reason| format!("error parsing regexp: {reason}"))
+}
+
+/// Regular expression of a filter.
+#[derive(Debug)]
+pub(crate) struct Matcher {
+    pub(crate) regex: meta::Regex,
+    /// Steps for each byte of a text, in the worst case.
+    pub(crate) positions: u64,
+}
+
+/// Compiler for the regular expressions of one filter, which share the limits.
+#[derive(Default)]
+pub(crate) struct Compiler {
+    pub(crate) count: usize,
+    cost: CompileCost,
+    bytes: usize,
+}
+
+impl Compiler {
+    /// Compiles the next expression.
+    ///
+    /// # Errors
+    /// Returns the cause in Go's format.
+    pub(crate) fn compile(&mut self, pattern: &str) -> Result<Matcher, String> {
+        self.count += 1;
+        self.cost.add(pattern)?;
+        let syntax = regex_syntax::parse(pattern).map_err(|error| reason(pattern, &error))?;
+        let config = meta::Config::new()
+            .nfa_size_limit(Some(REGEX_BYTES_MAX.saturating_sub(self.bytes)))
+            .hybrid_cache_capacity(REGEX_CACHE_BYTES_MAX)
+            .which_captures(WhichCaptures::Implicit)
+            .onepass(false)
+            .backtrack(false);
+        let regex = meta::Builder::new().configure(config).build_from_hir(&syntax).map_err(|_| too_large(pattern))?;
+        self.bytes += regex.memory_usage();
+        Ok(Matcher { regex, positions: positions(&syntax) })
+    }
+}
+
+fn too_large(pattern: &str) -> String {
+    format!("expression is too large: `{pattern}`")
 }
 
 /// Returns the cause of an error in Go's format.
-pub(crate) fn reason(pattern: &str, error: &regex::Error) -> String {
-    let Err(Error::Parse(parse)) = regex_syntax::Parser::new().parse(pattern) else {
-        return match error {
-            regex::Error::CompiledTooBig(_) => format!("expression is too large: `{pattern}`"),
-            other => other.to_string(),
-        };
-    };
+fn reason(pattern: &str, error: &Error) -> String {
+    let Error::Parse(parse) = error else { return error.to_string() };
     let span = parse.span();
     let part = pattern.get(span.start.offset..span.end.offset).unwrap_or(pattern);
     let rest = pattern.get(span.start.offset..).unwrap_or(pattern);

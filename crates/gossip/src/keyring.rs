@@ -49,11 +49,24 @@ pub struct Keyring {
     nonces: StdRng,
 }
 
+/// Copy of the keys, with which a large frame is checked while the pool continues to run.
+pub struct FrameVerifier(Vec<Key>);
+
+impl FrameVerifier {
+    /// Checks that one of the keys has encrypted a frame.
+    pub fn verify(&self, frame: &[u8]) -> Result<(), WireError> {
+        let (head, body) = frame.split_at_checked(crate::wire::stream::SEAL_HEAD).ok_or(WireError::Truncated)?;
+        Keyring::open_with(&self.0, head, body).map(drop)
+    }
+}
+
+#[derive(Clone)]
 struct Key {
     bytes: Vec<u8>,
     cipher: Cipher,
 }
 
+#[derive(Clone)]
 enum Cipher {
     Aes128(Box<Aes128Gcm>),
     Aes192(Box<Aes192Gcm>),
@@ -176,6 +189,15 @@ impl Keyring {
 
     /// Decrypts with the first key that matches.
     pub(crate) fn open(&self, head: &[u8], sealed: &[u8]) -> Result<Vec<u8>, WireError> {
+        Self::open_with(&self.keys, head, sealed)
+    }
+
+    /// Returns a copy of the keys that can only check frames.
+    pub(crate) fn verifier(&self) -> FrameVerifier {
+        FrameVerifier(self.keys.clone())
+    }
+
+    fn open_with(keys: &[Key], head: &[u8], sealed: &[u8]) -> Result<Vec<u8>, WireError> {
         let (&version, rest) = sealed.split_first().ok_or(WireError::Truncated)?;
         let (nonce, rest) = rest.split_first_chunk::<NONCE>().ok_or(WireError::Truncated)?;
         let (body, tag) = rest.split_last_chunk::<TAG>().ok_or(WireError::Truncated)?;
@@ -183,7 +205,7 @@ impl Keyring {
             return Err(WireError::Undecipherable);
         }
         let mut plain = body.to_vec();
-        for key in &self.keys {
+        for key in keys {
             if key.open(nonce, head, &mut plain, tag) {
                 if version == VERSION_PADDED {
                     let padding = plain.last().map_or(0, |byte| usize::from(*byte));

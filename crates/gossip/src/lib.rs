@@ -25,7 +25,7 @@ pub use crate::core::{
     Admission, CommandError, CoreConfig, Encryption, GossipCore, KeyChange, Output, QueryId, QueryRequest,
     QueryResponses, StreamId,
 };
-pub use keyring::{KeyError, Keyring};
+pub use keyring::{FrameVerifier, KeyError, Keyring};
 pub use member::{Member, PoolEvent, Status};
 pub use statistics::Statistics;
 pub use time::Time;

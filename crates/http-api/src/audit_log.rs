@@ -13,18 +13,19 @@ pub(super) struct Record<'a> {
     audit: &'a Audit,
     id: Uuid,
     head: &'a Parts,
+    path: &'a str,
     client: Option<std::net::IpAddr>,
     accessor: String,
 }
 
 impl<'a> Record<'a> {
     /// Records the start of a request.
-    pub(super) async fn begin(audit: &'a Audit, call: &Call<'_>, head: &'a Parts) -> Self {
+    pub(super) async fn begin(audit: &'a Audit, call: &Call<'_>, head: &'a Parts, path: &'a str) -> Self {
         // An invalid token is recorded without an accessor; the request is rejected later.
         let caller = call.caller().await.ok();
         let accessor = caller.and_then(|caller| caller.token().map(|token| token.accessor_id.clone()));
         let record =
-            Self { audit, id: Uuid::new_v4(), head, client: call.client, accessor: accessor.unwrap_or_default() };
+            Self { audit, id: Uuid::new_v4(), head, path, client: call.client, accessor: accessor.unwrap_or_default() };
         record.note(&Stage::Start);
         record
     }
@@ -39,7 +40,7 @@ impl<'a> Record<'a> {
         let asked = AuditedRequest {
             id: self.id,
             method: self.head.method.as_str(),
-            path: self.head.uri.path(),
+            path: self.path,
             client: self.client,
             user_agent: user_agent.unwrap_or_default(),
             accessor: &self.accessor,

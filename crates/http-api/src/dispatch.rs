@@ -11,9 +11,11 @@ use axum::response::Response;
 use http::header::{HOST, HeaderValue};
 use http::{HeaderMap, Method, Request, StatusCode, Version};
 use telemetry::Timer;
+use telemetry::audit::precedes_secret;
 use telemetry::traces::{Parent, Span};
 
 use super::audit_log::Record;
+use super::authorize::Access;
 use super::extract::{Call, Client};
 use super::path::{Path, is_literal, resolve_path, shortest};
 use super::query::Query;
@@ -21,7 +23,7 @@ use super::redirect::redirect;
 use super::reply::{Answer, Failure, RenderOptions, Reply, render};
 use super::routes::{Endpoint, FAMILIES, Route};
 use super::ui::Ui;
-use super::{HttpState, authorize, gzip};
+use super::{HttpState, authorize, budgets, gzip};
 
 /// Result of the route lookup.
 enum RouteMatch<'p> {
@@ -122,8 +124,10 @@ pub async fn handle(State(state): State<Arc<HttpState>>, request: Request<Body>)
     let is_discovery = ["/v1/catalog/", "/v1/health/"].iter().any(|family| route.pattern.starts_with(family));
     let (headers, body) = (&head.headers, Mutex::new(body));
     let mut call = Call { state: &state, path_suffix, is_discovery, query, headers, client, body };
+    // The route decides, because a path has many spellings.
+    let logged_path = if precedes_secret(route.pattern) { route.pattern } else { head.uri.path() };
     let record = match &state.audit {
-        Some(audit) => Some(Box::pin(Record::begin(audit, &call, &head)).await),
+        Some(audit) => Some(Box::pin(Record::begin(audit, &call, &head, logged_path)).await),
         None => None,
     };
     let started = Instant::now();
@@ -133,7 +137,7 @@ pub async fn handle(State(state): State<Arc<HttpState>>, request: Request<Body>)
     series_of(endpoint, route.pattern).since(started);
     count_catalog(route.pattern, reply.is_ok());
     if let Err(failure) = &reply {
-        tracing::debug!(method = %head.method, path = head.uri.path(), ?failure, "request failed");
+        tracing::debug!(method = %head.method, path = logged_path, ?failure, "request failed");
     }
     let response = render_with_headers(&state, reply, render_options).await;
     trace(span, &head.method, route.pattern, response.status());
@@ -147,6 +151,11 @@ pub async fn handle(State(state): State<Arc<HttpState>>, request: Request<Body>)
 async fn permitted(state: &HttpState, endpoint: &Endpoint, call: &mut Call<'_>) -> Answer {
     state.policy.check_writer(&endpoint.method, call.client)?;
     authorize::check(call, endpoint.access).await?;
+    // The servers limit the filters that they evaluate.
+    if endpoint.access == Access::Objects && filter::is_expensive(call.query.text("filter")) {
+        let trust = Box::pin(budgets::trust(&state.acl_resolver, &call.token())).await;
+        return Box::pin(budget::run_expensive(trust, (endpoint.handler)(call))).await;
+    }
     (endpoint.handler)(call).await
 }
 

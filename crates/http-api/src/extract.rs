@@ -19,6 +19,7 @@ use server::request::{
 
 use super::HttpState;
 use super::accept::preferred;
+use super::budgets::{Allowance, require_authentication};
 use super::decode::{Struct, decode, is_default_tenancy};
 use super::limits::{BODY_BYTES_MAX, BODY_PAUSE_MAX};
 use super::query::Query;
@@ -307,6 +308,7 @@ impl Call<'_> {
     }
 
     /// Reads the body up to `max` bytes. `too_large` creates the error message for a larger body or `Content-Length`.
+    /// The body of an unauthenticated caller must be small.
     pub async fn take_body_within(
         &mut self,
         max: usize,
@@ -319,11 +321,18 @@ impl Call<'_> {
         }
         let mut body = self.take_stream();
         let mut whole = BodyBuffer::default();
+        let mut allowance = self.state.acl_resolver.is_enabled().then(Allowance::default);
         let deadline = self.state.limits.configured.read_timeout.map(|timeout| tokio::time::Instant::now() + timeout);
         while let Some(frame) = next_frame_before(&mut body, deadline).await? {
             if whole.len() + frame.len() > max {
                 // The amount received beyond the limit is arbitrary, so the message contains the limit plus one.
                 return Err(refuse(max as u64 + 1));
+            }
+            if allowance.take_if(|allowance| !allowance.admits(&frame, length)).is_some() {
+                let elsewhere = self.is_elsewhere().then(|| self.query.text("dc"));
+                let checked =
+                    require_authentication(&self.state.acl_resolver, &self.state.backend, self.token(), elsewhere);
+                Box::pin(checked).await.map_err(|error| Failure::from(error).closing())?;
             }
             whole.push(frame, length);
             if body.is_end_stream() {

@@ -11,6 +11,7 @@ pub mod agent;
 mod audit_log;
 mod authorize;
 mod autopilot;
+mod budgets;
 mod cached;
 mod catalog;
 mod catalog_schemas;

@@ -4,13 +4,13 @@
 //! [`CallError::Lost`], and the server may or may not have executed it.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -94,13 +94,18 @@ impl Drop for TakeBack<'_> {
 }
 
 impl Connection {
-    /// Opens a connection and sends the handshake.
+    /// Opens a connection and sends the handshake. `source` is the address to which this agent is bound.
     ///
     /// # Errors
     /// Returns [`CallError::NotSent`] with the address and the cause.
-    pub async fn open(address: SocketAddr, hello: HandshakeRequest, dial: Dial) -> Result<Self, CallError> {
+    pub async fn open(
+        source: Option<IpAddr>,
+        address: SocketAddr,
+        hello: HandshakeRequest,
+        dial: Dial,
+    ) -> Result<Self, CallError> {
         let not_sent = |cause: String| CallError::NotSent(format!("cannot reach the server at {address}: {cause}"));
-        let stream = match timeout(limits::CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+        let stream = match timeout(limits::CONNECT_TIMEOUT, connect(source, address)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return Err(not_sent(error.to_string())),
             Err(_) => return Err(not_sent("connecting took too long".to_owned())),
@@ -193,6 +198,18 @@ impl Connection {
         }
         response.await.unwrap_or_else(|_| Err(CallError::Lost("the connection was closed".to_owned())))
     }
+}
+
+/// Connects from the source address, unless that is a wildcard or cannot reach the destination.
+async fn connect(source: Option<IpAddr>, address: SocketAddr) -> std::io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    let reaches = |source: &IpAddr| {
+        source.is_ipv4() == address.is_ipv4() && (address.ip().is_loopback() || !source.is_loopback())
+    };
+    if let Some(source) = source.filter(|source| !source.is_unspecified() && reaches(source)) {
+        socket.bind(SocketAddr::new(source, 0))?;
+    }
+    socket.connect(address).await
 }
 
 /// Configures an RPC socket: disables Nagle's algorithm and enables keepalive probes, which detect an unreachable peer.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -138,6 +139,15 @@ impl Directory {
         self.with_table(|table| table.address(id))
     }
 
+    /// Returns whether a server has this IP address.
+    #[must_use]
+    pub fn has_server_at(&self, ip: std::net::IpAddr) -> bool {
+        self.with_table(|table| {
+            let ids = table.gossip.keys().chain(table.configured.keys());
+            ids.filter_map(|id| table.address(id)).any(|address| address.ip().to_canonical() == ip.to_canonical())
+        })
+    }
+
     /// Returns all servers known from gossip, by ID.
     #[must_use]
     pub fn servers(&self) -> Vec<KnownServer> {
@@ -167,7 +177,7 @@ fn read_file(path: &Path) -> BTreeMap<ServerId, SocketAddr> {
 
 fn write_file(path: &Path, addresses: &BTreeMap<ServerId, SocketAddr>) -> std::io::Result<()> {
     let temporary = path.with_extension("tmp");
-    let mut file = std::fs::File::create(&temporary)?;
+    let mut file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
     file.write_all(&serde_json::to_vec(addresses)?)?;
     std::fs::rename(&temporary, path)
 }

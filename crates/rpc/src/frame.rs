@@ -1,7 +1,7 @@
 //! Encoding of the handshake and of frames.
 //!
-//! The client's handshake consists of the protocol byte, the version, the connection kind, a zero byte, and the 16 bytes of the
-//! expected server ID (zeros for any server). The server responds with the protocol byte, [`HandshakeResponse`] and two zero
+//! The client's handshake consists of the protocol byte, the version, the connection kind, 1 for a server or 0, and the
+//! 16 bytes of the expected server ID (zeros for any server). The server responds with the protocol byte, [`HandshakeResponse`] and two zero
 //! bytes. A frame consists of the length of the rest (u32), the kind (u8), the method (u8), the call number (u64) and
 //! the payload. All numbers are little-endian.
 
@@ -61,6 +61,8 @@ pub struct HandshakeRequest {
     pub connection_kind: ConnectionKind,
     /// ID of the expected server, because its address may have been reassigned. `None` accepts any server.
     pub server: Option<Uuid>,
+    /// True if the client claims to be a server. Earlier versions neither set nor read it.
+    pub is_from_server: bool,
 }
 
 /// Response to a handshake.
@@ -117,7 +119,7 @@ impl HandshakeRequest {
     #[must_use]
     pub fn encode(self) -> [u8; HANDSHAKE_REQUEST_BYTES] {
         let mut bytes = [0; HANDSHAKE_REQUEST_BYTES];
-        bytes[..4].copy_from_slice(&[PROTOCOL_BYTE, VERSION, self.connection_kind as u8, 0]);
+        bytes[..4].copy_from_slice(&[PROTOCOL_BYTE, VERSION, self.connection_kind as u8, self.is_from_server.into()]);
         bytes[4..].copy_from_slice(self.server.unwrap_or(Uuid::nil()).as_bytes());
         bytes
     }
@@ -134,7 +136,7 @@ impl HandshakeRequest {
         let mut id = [0; 16];
         id.copy_from_slice(&bytes[3..]);
         let id = Uuid::from_bytes(id);
-        Ok(Self { connection_kind, server: (!id.is_nil()).then_some(id) })
+        Ok(Self { connection_kind, server: (!id.is_nil()).then_some(id), is_from_server: bytes[2] == 1 })
     }
 }
 
@@ -229,7 +231,8 @@ mod tests {
     #[test]
     fn greeting_round_trips() {
         for server in [None, Some(Uuid::from_u128(7))] {
-            let handshake = HandshakeRequest { connection_kind: ConnectionKind::Snapshots, server };
+            let handshake =
+                HandshakeRequest { connection_kind: ConnectionKind::Snapshots, server, is_from_server: true };
             let bytes = handshake.encode();
             assert_eq!(bytes[0], PROTOCOL_BYTE);
             let rest: [u8; HANDSHAKE_REQUEST_BYTES - 1] = bytes[1..].try_into().unwrap();

@@ -7,7 +7,9 @@
 //! those of clients.
 
 pub mod auto_config;
+pub mod calls;
 pub mod connection;
+mod decoded_size;
 pub mod directory;
 pub mod frame;
 pub mod limits;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use budget::NewcomerLimits;
+
 /// Maximum size of a frame that a server accepts, in bytes. A transaction with 64 values of 512 KiB does not fit, but
 /// Consul's Raft has the same practical limit. Memory is allocated for received data, not for the announced length.
 pub const FRAME_TO_SERVER_MAX: usize = 32 * 1024 * 1024;
@@ -18,6 +20,45 @@ pub const CONNECTIONS_MAX: usize = 8192;
 
 /// Maximum number of connections to a server from one address (`limits.rpc_max_conns_per_client`).
 pub const CONNECTIONS_PER_ADDRESS_MAX: usize = 100;
+
+/// Maximum number of connections from other servers, in addition to [`CONNECTIONS_MAX`].
+pub const SERVER_CONNECTIONS_MAX: usize = 1024;
+
+/// Maximum number of these connections from one address. A server needs four.
+pub const SERVER_CONNECTIONS_PER_ADDRESS_MAX: usize = 64;
+
+/// Handshakes beyond the limits of client agents, which only servers can complete.
+pub const SERVER_HANDSHAKES: NewcomerLimits = NewcomerLimits { per_address: 32, total: 256, time: HANDSHAKE_TIMEOUT };
+
+/// Maximum lifetime of a connection without a client certificate for `auto_encrypt` and `auto_config`.
+pub const AUTO_CONFIG_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// Number of bytes at the start of a call that must contain its credentials.
+pub const HEAD_BYTES: usize = 1024;
+
+/// Timeout for checking credentials that this server does not know.
+pub const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Maximum memory for the unauthenticated calls from one address and their responses, in bytes.
+pub const UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX: usize = 32 << 20;
+
+/// The same limit for all addresses.
+pub const UNAUTHENTICATED_BYTES_MAX: usize = 512 << 20;
+
+/// Memory that is charged for a call, in addition to its content, in bytes.
+pub const CALL_BYTES: usize = 4096;
+
+/// Memory that is charged for a decoded list element, in bytes. An empty registration needs this much.
+pub const ELEMENT_BYTES: usize = 1024;
+
+/// Memory that is charged for a decoded field, in bytes.
+pub const FIELD_BYTES: usize = 64;
+
+/// Number of copies of a call's content that are charged: the frame, the request, and copies for retries and caches.
+pub const CONTENT_COPIES: usize = 6;
+
+/// Maximum size of a response that is never refused, in bytes. The token of a login usually fits.
+pub const FREE_RESPONSE_BYTES: usize = 2 * CALL_BYTES;
 
 /// Maximum number of calls in flight per connection. Further calls are rejected.
 pub const CALLS_PER_CONNECTION_MAX: usize = 16_384;

@@ -1,31 +1,28 @@
 //! Server side of RPC connections: accepts them on the server port, handles the handshake, and passes calls to a
 //! [`Handler`].
 //!
-//! Peers are untrusted. The handshake has a timeout, and the frame size and the numbers of connections and calls are
-//! limited.
+//! Peers are untrusted. The handshake has a timeout, and the number of connections is limited. Other servers have a
+//! separate limit, so that client agents cannot keep them out.
 
-use std::collections::HashMap;
-use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use backend::connection_limit::{ConnectionLimiter, ConnectionPermit};
+use budget::threads::Protocol;
+use budget::{MemoryBudget, Newcomers};
 use telemetry::Counter;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc};
-use tokio::task::AbortHandle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::connection::{read_frame, tune, write_frames};
-use super::frame::{
-    ConnectionKind, Frame, HANDSHAKE_REQUEST_BYTES, HandshakeRequest, HandshakeResponse, Kind, PROTOCOL_BYTE,
-};
+use super::calls::{self, Client, Handler, serve_calls};
+use super::connection::tune;
+use super::frame::{ConnectionKind, HANDSHAKE_REQUEST_BYTES, HandshakeRequest, HandshakeResponse, PROTOCOL_BYTE};
 use super::limits;
 use super::wire::Wire;
 use crate::tls::AgentTls;
@@ -34,18 +31,6 @@ use crate::tls::AgentTls;
 static ACCEPTED: Counter = Counter::new("rpc.accept_conn");
 /// Accepted Raft connections.
 static RAFT: Counter = Counter::new("rpc.raft_handoff");
-
-/// Future response to a call.
-pub type Answer = Pin<Box<dyn Future<Output = Bytes> + Send>>;
-
-/// Handler for calls: the RPC service of a server, or an echo service in tests.
-pub trait Handler: Send + Sync + 'static {
-    /// Returns whether only servers can call a method.
-    fn is_for_servers(&self, method: u8) -> bool;
-
-    /// Handles a call. On Raft lanes, responses are first polled in the order in which the calls arrived.
-    fn handle(&self, connection_kind: ConnectionKind, method: u8, payload: Bytes) -> Answer;
-}
 
 /// Running listener. Dropping it stops accepting connections and closes the existing ones.
 pub struct Listener {
@@ -57,11 +42,6 @@ impl Drop for Listener {
     fn drop(&mut self) {
         self.closed.cancel();
     }
-}
-
-struct Counts {
-    total: usize,
-    by_address: HashMap<IpAddr, usize>,
 }
 
 /// Rules for accepting connections.
@@ -88,40 +68,43 @@ struct Shared<H> {
     admission: Admission,
     refusals: Arc<Semaphore>,
     closed: CancellationToken,
-    counts: Mutex<Counts>,
+    clients: Capacity,
+    servers: Capacity,
+    server_handshakes: Arc<Newcomers>,
+    memory: Arc<MemoryBudget>,
+}
+
+/// Limits on a group of connections.
+struct Capacity {
+    total: Arc<Semaphore>,
+    by_address: Arc<ConnectionLimiter>,
 }
 
 /// Permit for one connection, released when dropped.
-struct ConnectionPermit<H> {
-    shared: Arc<Shared<H>>,
-    address: IpAddr,
-}
+type Permit = (OwnedSemaphorePermit, ConnectionPermit);
 
-impl<H> ConnectionPermit<H> {
-    fn take(shared: &Arc<Shared<H>>, address: IpAddr) -> Option<Self> {
-        let mut counts = shared.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let of_address = counts.by_address.get(&address).copied().unwrap_or(0);
-        let max = shared.admission.per_address_max;
-        if counts.total >= limits::CONNECTIONS_MAX || (max > 0 && of_address >= max) {
-            return None;
-        }
-        counts.total += 1;
-        counts.by_address.insert(address, of_address + 1);
-        Some(Self { shared: shared.clone(), address })
+impl Capacity {
+    fn new(per_address_max: usize, total_max: usize) -> Self {
+        Self { total: Arc::new(Semaphore::new(total_max)), by_address: ConnectionLimiter::new(per_address_max) }
+    }
+
+    fn take(&self, address: IpAddr) -> Option<Permit> {
+        Some((self.total.clone().try_acquire_owned().ok()?, self.by_address.take(address)?))
     }
 }
 
-impl<H> Drop for ConnectionPermit<H> {
-    fn drop(&mut self) {
-        let mut counts = self.shared.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        counts.total -= 1;
-        if let Some(count) = counts.by_address.get_mut(&self.address) {
-            *count -= 1;
-            if *count == 0 {
-                counts.by_address.remove(&self.address);
-            }
-        }
+impl<H: Handler> Shared<H> {
+    /// Returns whether a caller can prove that it is a server: with its certificate, or else with its address.
+    fn can_be_server(&self, address: IpAddr) -> bool {
+        self.admission.tls.verifies_servers() || self.handler.has_server_at(address)
     }
+}
+
+/// Connection whose handshake is complete.
+struct Accepted {
+    wire: Wire,
+    client: Client,
+    permit: Permit,
 }
 
 impl Listener {
@@ -148,9 +131,17 @@ impl Listener {
     pub fn run(listener: TcpListener, server: Uuid, admission: Admission, handler: impl Handler) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let closed = CancellationToken::new();
-        let counts = Mutex::new(Counts { total: 0, by_address: HashMap::new() });
-        let refusals = Arc::new(Semaphore::new(limits::REFUSALS_MAX));
-        let shared = Arc::new(Shared { handler, server, admission, refusals, closed: closed.clone(), counts });
+        let shared = Arc::new(Shared {
+            handler,
+            server,
+            refusals: Arc::new(Semaphore::new(limits::REFUSALS_MAX)),
+            closed: closed.clone(),
+            clients: Capacity::new(admission.per_address_max, limits::CONNECTIONS_MAX),
+            servers: Capacity::new(limits::SERVER_CONNECTIONS_PER_ADDRESS_MAX, limits::SERVER_CONNECTIONS_MAX),
+            server_handshakes: Newcomers::new(limits::SERVER_HANDSHAKES),
+            memory: calls::memory_budget(),
+            admission,
+        });
         tokio::spawn(accept(listener, shared));
         Ok(Self { address, closed })
     }
@@ -188,24 +179,54 @@ async fn accept<H: Handler>(listener: TcpListener, shared: Arc<Shared<H>>) {
 
 async fn serve<H: Handler>(stream: TcpStream, peer: SocketAddr, shared: Arc<Shared<H>>) -> io::Result<()> {
     tune(&stream)?;
-    let Some(_permit) = ConnectionPermit::take(&shared, peer.ip()) else {
-        tracing::warn!(%peer, "refused a server RPC connection: too many connections");
+    let permit = shared.clients.take(peer.ip());
+    if permit.is_none() && !shared.can_be_server(peer.ip()) {
+        warn_of_limit(peer);
         return refuse(stream, &shared).await;
+    }
+    let newcomer = permit.is_none().then(|| shared.server_handshakes.admit(peer.ip()));
+    let dismissed = async move {
+        match newcomer {
+            Some(newcomer) => newcomer.dismissed().await,
+            None => std::future::pending().await,
+        }
     };
     // Boxed, so that the connection does not hold the memory of the handshake state.
-    let met = timeout(shared.admission.handshake_timeout, Box::pin(handshake(stream, peer, &shared)));
+    let met = timeout(shared.admission.handshake_timeout, Box::pin(handshake(stream, peer, permit, &shared)));
     let met = tokio::select! {
         met = met => met.map_err(|_| io::Error::other("timed out waiting for the greeting"))??,
+        () = dismissed => {
+            warn_of_limit(peer);
+            return Ok(());
+        }
         () = shared.closed.cancelled() => return Ok(()),
     };
-    if let Some((wire, connection_kind, is_server)) = met {
-        ACCEPTED.count();
-        if connection_kind != ConnectionKind::Requests {
-            RAFT.count();
-        }
-        serve_calls(wire, connection_kind, is_server, peer, &shared.handler, &shared.closed).await;
+    let Some(Accepted { wire, client, permit }) = met else { return Ok(()) };
+    ACCEPTED.count();
+    if client.kind != ConnectionKind::Requests {
+        RAFT.count();
     }
+    if client.kind.is_of_raft() {
+        let runtime = Protocol::Raft.runtime();
+        let wire = wire.move_to(&runtime)?;
+        runtime.spawn(async move {
+            let _permit = permit;
+            serve_calls(wire, &client, &shared.handler, &shared.closed).await;
+        });
+        return Ok(());
+    }
+    let calls = serve_calls(wire, &client, &shared.handler, &shared.closed);
+    if client.kind == ConnectionKind::AutoConfig {
+        timeout(limits::AUTO_CONFIG_TIME_MAX, calls).await?;
+    } else {
+        calls.await;
+    }
+    drop(permit);
     Ok(())
+}
+
+fn warn_of_limit(peer: SocketAddr) {
+    tracing::warn!(%peer, "refused a server RPC connection: too many connections");
 }
 
 /// Rejects a plain-text connection because there are too many. TLS connections are closed without a response.
@@ -223,13 +244,14 @@ async fn refuse<H>(mut stream: TcpStream, shared: &Shared<H>) -> io::Result<()> 
     timeout(limits::CLOSE_TIMEOUT, tell).await.unwrap_or(Ok(()))
 }
 
-/// Handles the TLS and RPC handshakes. Returns the connection kind and whether the caller can send server-only requests,
-/// or `None` if the connection is rejected.
-async fn handshake<H>(
+/// Handles the TLS and RPC handshakes. `permit` is that of a client agent, if there was one. Returns `None` if the
+/// connection is rejected.
+async fn handshake<H: Handler>(
     stream: TcpStream,
     peer: SocketAddr,
+    permit: Option<Permit>,
     shared: &Shared<H>,
-) -> io::Result<Option<(Wire, ConnectionKind, bool)>> {
+) -> io::Result<Option<Accepted>> {
     if matches!(stream.peek(&mut [0]).await, Ok(0) | Err(_)) {
         // TCP health check that only tests whether the port is open.
         return Ok(None);
@@ -249,7 +271,7 @@ async fn handshake<H>(
     let mut rest = [0; HANDSHAKE_REQUEST_BYTES - 1];
     wire.reader.read_exact(&mut rest).await?;
     let may_serve = shared.admission.tls.check_server(&caller);
-    let (response, connection_kind) = match HandshakeRequest::decode_after_first(rest) {
+    let (response, request) = match HandshakeRequest::decode_after_first(rest) {
         Err(error) => {
             tracing::info!(%peer, %error, "refused a server RPC connection");
             (HandshakeResponse::WrongVersion, None)
@@ -271,7 +293,7 @@ async fn handshake<H>(
                 }
             };
             match checked {
-                Ok(()) => (HandshakeResponse::Yes, Some(handshake.connection_kind)),
+                Ok(()) => (HandshakeResponse::Yes, Some(handshake)),
                 Err(cause) => {
                     tracing::warn!(%peer, %cause, connection_kind = ?handshake.connection_kind, "refused a server RPC connection");
                     (refusal, None)
@@ -279,108 +301,28 @@ async fn handshake<H>(
             }
         }
     };
+    let admitted = request.map(|request| admit(request, peer, may_serve.is_ok(), permit, shared));
+    let response = if matches!(admitted, Some(None)) { HandshakeResponse::Full } else { response };
     wire.writer.write_all(&response.encode()).await?;
     wire.writer.flush().await?;
-    Ok(connection_kind.map(|connection_kind| (wire, connection_kind, may_serve.is_ok())))
+    Ok(admitted.flatten().map(|(client, permit)| Accepted { wire, client, permit }))
 }
 
-/// Calls in flight on one connection, for cancellation.
-type CallsInFlight = Arc<Mutex<HashMap<u64, AbortHandle>>>;
-
-/// Handles the calls of a connection until it closes.
-pub async fn serve_calls<H: Handler>(
-    wire: Wire,
-    connection_kind: ConnectionKind,
-    is_server: bool,
+/// Assigns a connection to the limits of servers or of client agents. Returns `None` if they are reached.
+fn admit<H: Handler>(
+    request: HandshakeRequest,
     peer: SocketAddr,
-    handler: &H,
-    closed: &CancellationToken,
-) {
-    let Wire { mut reader, writer } = wire;
-    let (replies, queue) = mpsc::channel(limits::WRITE_QUEUE_FRAMES);
-    let closed = closed.child_token();
-    tokio::spawn(write_frames(writer, queue, closed.clone()));
-    let permits = Arc::new(Semaphore::new(limits::CALLS_PER_CONNECTION_MAX));
-    let running = CallsInFlight::default();
-    let mut buffer = BytesMut::new();
-    loop {
-        let read = tokio::select! {
-            read = read_frame(&mut reader, &mut buffer, limits::FRAME_TO_SERVER_MAX) => read,
-            () = closed.cancelled() => break,
-        };
-        let frame = match read {
-            Ok(Some(frame)) => frame,
-            Ok(None) => break,
-            Err(error) => {
-                tracing::info!(%peer, %error, "closed a server RPC connection");
-                break;
-            }
-        };
-        match frame.kind {
-            Kind::Call if !is_server && handler.is_for_servers(frame.method) => {
-                let method = frame.method;
-                tracing::warn!(%peer, method, "closed a server RPC connection: the method needs a server certificate");
-                break;
-            }
-            Kind::Call => {
-                let Ok(permit) = permits.clone().try_acquire_owned() else {
-                    let refusal = Frame { kind: Kind::Refused, payload: Bytes::new(), ..frame };
-                    if replies.send(refusal).await.is_err() {
-                        break;
-                    }
-                    continue;
-                };
-                begin(handler, connection_kind, frame, &replies, &running, permit).await;
-            }
-            Kind::Cancel => {
-                let task = running.lock().unwrap_or_else(PoisonError::into_inner).remove(&frame.call);
-                if let Some(task) = task {
-                    task.abort();
-                }
-            }
-            Kind::Reply | Kind::Refused => {
-                tracing::info!(%peer, "closed a server RPC connection: unexpected frame from the client");
-                break;
-            }
-        }
-    }
-    closed.cancel();
-    // Cancel the remaining calls now, because nobody can receive their responses. Blocking queries would otherwise run
-    // until they time out.
-    let tasks: Vec<AbortHandle> =
-        running.lock().unwrap_or_else(PoisonError::into_inner).drain().map(|(_, task)| task).collect();
-    for task in tasks {
-        task.abort();
-    }
-}
-
-async fn begin<H: Handler>(
-    handler: &H,
-    connection_kind: ConnectionKind,
-    frame: Frame,
-    replies: &mpsc::Sender<Frame>,
-    running: &CallsInFlight,
-    permit: tokio::sync::OwnedSemaphorePermit,
-) {
-    let Frame { method, call, payload, .. } = frame;
-    let mut response = handler.handle(connection_kind, method, payload);
-    if connection_kind.is_of_raft()
-        && let std::task::Poll::Ready(payload) = futures::poll!(&mut response)
-    {
-        // The queue is only closed if the connection is closing, which the read loop detects as well.
-        let _ = replies.send(Frame { kind: Kind::Reply, method, call, payload }).await;
-        return;
-    }
-    let replies = replies.clone();
-    let on_list = running.clone();
-    // The lock is held until the task is in the list. Otherwise a short task could try to remove itself before it is
-    // added.
-    let mut list = running.lock().unwrap_or_else(PoisonError::into_inner);
-    let task = tokio::spawn(async move {
-        let _permit = permit;
-        let payload = response.await;
-        on_list.lock().unwrap_or_else(PoisonError::into_inner).remove(&call);
-        let _ = replies.send(Frame { kind: Kind::Reply, method, call, payload }).await;
-    });
-    list.insert(call, task.abort_handle());
+    may_serve: bool,
+    permit: Option<Permit>,
+    shared: &Shared<H>,
+) -> Option<(Client, Permit)> {
+    let kind = request.connection_kind;
+    let is_server = (request.is_from_server || kind.is_of_raft()) && may_serve && shared.can_be_server(peer.ip());
+    let Some(permit) = is_server.then(|| shared.servers.take(peer.ip())).flatten().or(permit) else {
+        warn_of_limit(peer);
+        return None;
+    };
+    // A follower forwards the calls of many addresses, and has applied their limits.
+    let charged = (!is_server).then_some(peer.ip());
+    Some((Client { kind, may_serve, peer, memory: shared.memory.clone(), charged }, permit))
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize as _, Serialize};
 use server::request::{Action, ErrorKind, Request, RequestError, Response};
 use telemetry::traces::{self, TraceContext};
 
@@ -117,6 +117,24 @@ pub fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, rmp_serde::decod
     T::deserialize(&mut deserializer)
 }
 
+/// Decodes one field from the start of a payload, which may be incomplete. Returns `None` if the field is not within
+/// [`limits::HEAD_BYTES`].
+#[must_use]
+pub fn leading_field<T: DeserializeOwned>(payload: &[u8], name: &str) -> Option<T> {
+    let (&marker, fields) = payload[..payload.len().min(limits::HEAD_BYTES)].split_first()?;
+    // A map with up to 15 fields has their number in its first byte.
+    let count = marker.checked_sub(0x80).filter(|count| *count < 16)?;
+    let mut deserializer = rmp_serde::Deserializer::from_read_ref(fields);
+    deserializer.set_max_depth(limits::NESTING_MAX);
+    for _ in 0..count {
+        if <&str>::deserialize(&mut deserializer).ok()? == name {
+            return T::deserialize(&mut deserializer).ok();
+        }
+        IgnoredAny::deserialize(&mut deserializer).ok()?;
+    }
+    None
+}
+
 /// Marker at the end of a request with a trace context. The trace ID and the span ID precede it.
 const TRACED: [u8; 8] = *b"\0traced\0";
 
@@ -204,6 +222,17 @@ mod tests {
     struct EarlierError {
         kind: String,
         message: String,
+    }
+
+    #[test]
+    fn the_token_is_read_from_an_incomplete_request() {
+        let action = Action::Write(server::request::Write::RegisterAll(vec![Default::default(); 100]));
+        let payload = encode(&Request { datacenter: "dc2".to_owned(), token: model::Token::new("secret"), action });
+        assert_eq!(leading_field(&payload[..40], "token"), Some(model::Token::new("secret")));
+        assert_eq!(leading_field(&payload, "datacenter"), Some("dc2".to_owned()));
+        for length in 0..20 {
+            assert_eq!(leading_field::<model::Token>(&payload[..length], "token"), None);
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! maps server IDs to them.
 
 use std::collections::{HashMap, HashSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -37,6 +37,15 @@ pub struct Target {
 /// Function that replaces sockets in simulations. It gets the destination, the method, the payload and the timeout.
 pub type Transport = fn(Target, u8, Bytes, Duration) -> Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + Send>>;
 
+/// Properties of the agent that opens connections.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Origin {
+    /// Source address (`bind_addr`); `None` lets the system choose.
+    pub address: Option<IpAddr>,
+    /// True if the agent is a server of the destination's datacenter.
+    pub is_server: bool,
+}
+
 /// Connections of an agent to servers. Clones share them.
 #[derive(Clone)]
 pub struct ConnectionPool {
@@ -47,6 +56,7 @@ pub struct ConnectionPool {
     /// Addresses of servers that support TLS.
     take_tls: Arc<Mutex<HashSet<SocketAddr>>>,
     transport: Option<Transport>,
+    origin: Origin,
 }
 
 impl Default for ConnectionPool {
@@ -65,7 +75,20 @@ impl ConnectionPool {
     /// Creates a pool that uses TLS as configured.
     #[must_use]
     pub fn with_tls(tls: Arc<AgentTls>) -> Self {
-        Self { slots: Arc::default(), tls, datacenter: None, take_tls: Arc::default(), transport: None }
+        Self {
+            slots: Arc::default(),
+            tls,
+            datacenter: None,
+            take_tls: Arc::default(),
+            transport: None,
+            origin: Origin::default(),
+        }
+    }
+
+    /// Sets the origin of new connections.
+    #[must_use]
+    pub fn with_origin(self, origin: Origin) -> Self {
+        Self { origin, ..self }
     }
 
     /// Creates a pool that sends calls through a function instead of sockets, for simulated networks.
@@ -100,12 +123,9 @@ impl ConnectionPool {
         let takes_tls = self.take_tls.lock().unwrap_or_else(PoisonError::into_inner).contains(&target.address);
         let opened = match self.tls.dial(takes_tls, self.datacenter.as_deref()) {
             Ok(dial) => {
-                Connection::open(
-                    target.address,
-                    HandshakeRequest { connection_kind: target.connection_kind, server: target.server },
-                    dial,
-                )
-                .await
+                let (connection_kind, server) = (target.connection_kind, target.server);
+                let hello = HandshakeRequest { connection_kind, server, is_from_server: self.origin.is_server };
+                Connection::open(self.origin.address, target.address, hello, dial).await
             }
             Err(cause) => Err(CallError::NotSent(cause)),
         };

@@ -1,13 +1,19 @@
 //! Reader and writer of a connection, in plain text or with TLS.
 
-use tokio::io::{AsyncRead, AsyncWrite};
+use std::io;
+use std::os::fd::AsFd as _;
+
+use tokio::io::{ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::runtime::Handle;
 use tokio_rustls::TlsStream;
+use tokio_util::either::Either;
 
 /// Reading half of a connection.
-pub type Reader = Box<dyn AsyncRead + Send + Unpin>;
+pub type Reader = Either<OwnedReadHalf, ReadHalf<TlsStream<TcpStream>>>;
 /// Writing half of a connection.
-pub type Writer = Box<dyn AsyncWrite + Send + Unpin>;
+pub type Writer = Either<OwnedWriteHalf, WriteHalf<TlsStream<TcpStream>>>;
 
 /// Connection that is ready for the handshake.
 pub struct Wire {
@@ -22,13 +28,31 @@ impl Wire {
     #[must_use]
     pub fn plain(stream: TcpStream) -> Self {
         let (reader, writer) = stream.into_split();
-        Self { reader: Box::new(reader), writer: Box::new(writer) }
+        Self { reader: Either::Left(reader), writer: Either::Left(writer) }
     }
 
     /// Creates a TLS connection, for the client or the server side.
     #[must_use]
     pub fn tls(stream: impl Into<TlsStream<TcpStream>>) -> Self {
         let (reader, writer) = tokio::io::split(stream.into());
-        Self { reader: Box::new(reader), writer: Box::new(writer) }
+        Self { reader: Either::Right(reader), writer: Either::Right(writer) }
+    }
+
+    /// Registers the socket with another runtime, so that its events do not wait for the threads of the current one.
+    pub(crate) fn move_to(self, runtime: &Handle) -> io::Result<Self> {
+        let _entered = runtime.enter();
+        match (self.reader, self.writer) {
+            (Either::Left(reader), Either::Left(writer)) => {
+                let stream = reader.reunite(writer).map_err(io::Error::other)?;
+                Ok(Self::plain(TcpStream::from_std(stream.into_std()?)?))
+            }
+            (Either::Right(reader), Either::Right(writer)) => {
+                let mut stream = reader.unsplit(writer);
+                let socket = stream.get_mut().0;
+                *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+                Ok(Self::tls(stream))
+            }
+            _ => Err(io::Error::other("the halves belong to different connections")),
+        }
     }
 }

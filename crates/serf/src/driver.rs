@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use gossip::Output;
 use tokio::net::{TcpListener, UdpSocket};
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::shared::Shared;
 use super::{known_peers, metrics, streams};
@@ -23,7 +25,7 @@ const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn run(
     shared: Arc<Shared>,
-    tcp: TcpListener,
+    (tcp, requests): (TcpListener, Handle),
     udp: UdpSocket,
     snapshot: Option<PathBuf>,
     rejoins: bool,
@@ -32,7 +34,8 @@ pub(super) async fn run(
         tracing::debug!(%error, "cannot enlarge the receive buffer");
     }
     let mut tasks = JoinSet::new();
-    tasks.spawn(streams::accept(shared.clone(), tcp));
+    // Anybody can open a stream, so streams run with the requests and not on the thread of the probes.
+    let listener = AbortOnDropHandle::new(requests.spawn(streams::accept(shared.clone(), tcp)));
     let persist_task = snapshot.map(|path| tokio::spawn(known_peers::persist(shared.clone(), path, rejoins)));
     let mut buffer = vec![0; DATAGRAM_MAX];
     while !shared.stop.is_cancelled() {
@@ -65,6 +68,9 @@ pub(super) async fn run(
     for output in outputs {
         put_out(&shared, &udp, &mut tasks, output).await;
     }
+    // Wait for the listener to close, because it runs on another thread.
+    listener.abort();
+    let _ = listener.await;
     if let Some(persist_task) = persist_task
         && let Err(error) = persist_task.await
     {

@@ -161,7 +161,15 @@ impl Pool {
             let mut core = GossipCore::new(&core_config, encryption, Time::ZERO)?;
             core.allow_only(config.networks);
             let shared = Arc::new(Shared::new(core, config.bind.ip(), keyring_file));
-            let task = tokio::spawn(driver::run(shared.clone(), tcp, udp, config.snapshot, config.rejoins_after_leave));
+            let runtime = budget::threads::Protocol::Gossip.runtime();
+            let udp = udp.into_std().and_then(|udp| {
+                let _entered = runtime.enter();
+                UdpSocket::from_std(udp)
+            });
+            let udp = udp.map_err(|cause| PoolError::Bind { protocol: "UDP", addr: config.bind, cause })?;
+            let tcp = (tcp, tokio::runtime::Handle::current());
+            let task =
+                runtime.spawn(driver::run(shared.clone(), tcp, udp, config.snapshot, config.rejoins_after_leave));
             let pool = Pool(Arc::new(PoolTasks { shared, task: tokio::sync::Mutex::new(Some(task)) }));
             let known: Vec<_> = known.into_iter().filter(|addr| *addr != advertise).collect();
             if !known.is_empty() {

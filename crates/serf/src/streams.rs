@@ -1,29 +1,32 @@
 //! TCP streams of a pool: one frame in, at most one frame out, within a deadline. Memory use is proportional to
 //! received bytes and limited for all streams together.
 
-use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use budget::{Charge, MemoryBudget, NewcomerLimits, Newcomers};
+use gossip::WireError;
 use gossip::wire::stream::{Frame, FrameReader};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::metrics;
 use super::shared::Shared;
 
-/// Maximum number of concurrent incoming streams. When it is exceeded, the oldest stream is closed: a regular stream
-/// takes milliseconds, so the oldest one is most likely held open on purpose.
-const STREAMS_MAX: usize = 128;
-/// Timeout of an incoming stream.
-const STREAM_TIME_MAX: Duration = Duration::from_secs(10);
-/// Maximum number of bytes in incomplete frames of all incoming streams.
-const UNFINISHED_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Limits of incoming streams. A regular stream takes milliseconds.
+const STREAMS: NewcomerLimits = NewcomerLimits { per_address: 128, total: 128, time: Duration::from_secs(10) };
+/// Maximum number of bytes in the frames of all incoming streams.
+const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The same limit for one address: one frame of the maximum size.
+const FRAME_BYTES_PER_ADDRESS_MAX: usize = 20 * 1024 * 1024;
+/// Maximum size of an encrypted frame that is decrypted while the pool waits, before its key is known to be valid.
+const UNVERIFIED_BYTES_MAX: usize = 64 * 1024;
+/// Maximum number of bytes that are discarded after a rejection, so that the peer receives it.
+const DISCARDED_BYTES_MAX: u64 = 1024 * 1024;
 /// Buffer size for reading.
 const READ_BYTES: usize = 8 * 1024;
 /// Delay after an accept error, such as too many open files.
@@ -31,8 +34,7 @@ const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn accept(shared: Arc<Shared>, tcp: TcpListener) {
     let mut tasks = JoinSet::new();
-    let mut open: VecDeque<AbortHandle> = VecDeque::new();
-    let unfinished = Arc::new(AtomicUsize::new(0));
+    let (open, memory) = (Newcomers::new(STREAMS), MemoryBudget::new(FRAME_BYTES_PER_ADDRESS_MAX, FRAME_BYTES_MAX));
     loop {
         tokio::select! {
             Some(_) = tasks.join_next() => {}
@@ -42,18 +44,15 @@ pub(super) async fn accept(shared: Arc<Shared>, tcp: TcpListener) {
                 }
                 Ok((stream, from)) => {
                     metrics::TCP_ACCEPT.count();
-                    open.retain(|task| !task.is_finished());
-                    if open.len() >= STREAMS_MAX && let Some(oldest) = open.pop_front() {
-                        oldest.abort();
-                    }
-                    let (shared, unfinished) = (shared.clone(), unfinished.clone());
-                    open.push_back(tasks.spawn(async move {
-                        match timeout(STREAM_TIME_MAX, serve(&shared, stream, unfinished)).await {
-                            Ok(Ok(())) => {}
-                            Ok(Err(error)) => tracing::debug!(%from, %error, "gossip stream failed"),
-                            Err(_) => tracing::debug!(%from, "gossip stream took too long"),
+                    let (shared, newcomer, charge) = (shared.clone(), open.admit(from.ip()), memory.open(Some(from.ip())));
+                    tasks.spawn(async move {
+                        tokio::select! {
+                            served = serve(&shared, stream, charge) => if let Err(error) = served {
+                                tracing::debug!(%from, %error, "gossip stream failed");
+                            },
+                            () = newcomer.dismissed() => tracing::debug!(%from, "gossip stream took too long"),
                         }
-                    }));
+                    });
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept gossip streams");
@@ -64,40 +63,47 @@ pub(super) async fn accept(shared: Arc<Shared>, tcp: TcpListener) {
     }
 }
 
-async fn serve(shared: &Shared, mut stream: TcpStream, unfinished: Arc<AtomicUsize>) -> io::Result<()> {
-    let mut share = Share { total: unfinished, mine: 0 };
-    let frame = read_frame(&mut stream, Some(&mut share)).await?;
-    drop(share);
-    if let Some(response) = shared.write(|inner, now| inner.core.on_frame(now, frame)) {
+async fn serve(shared: &Shared, mut stream: TcpStream, mut charge: Charge) -> io::Result<()> {
+    let mut first = [0];
+    if stream.peek(&mut first).await? == 0 {
+        return Ok(());
+    }
+    if let Err(error) = shared.read(|core| core.check_stream_start(first[0])) {
+        return refuse(shared, stream, &error).await;
+    }
+    let frame = read_frame(&mut stream, Some(&mut charge)).await?;
+    let is_large = matches!(&frame, Frame::Sealed(bytes) if bytes.len() > UNVERIFIED_BYTES_MAX);
+    let verifier = is_large.then(|| shared.read(gossip::GossipCore::frame_verifier)).flatten();
+    let (verified, charge) = match (frame, verifier) {
+        (Frame::Sealed(bytes), Some(verifier)) => {
+            tokio::task::spawn_blocking(move || (verifier.verify(&bytes).map(|()| Frame::Sealed(bytes)), charge))
+                .await?
+        }
+        (frame, _) => (Ok(frame), charge),
+    };
+    let frame = match verified {
+        Ok(frame) => frame,
+        Err(error) => return refuse(shared, stream, &error).await,
+    };
+    let response = shared.write(|inner, now| inner.core.on_frame(now, frame));
+    drop(charge);
+    if let Some(response) = response {
         stream.write_all(&response).await?;
         metrics::TCP_SENT.add(response.len() as u64);
     }
     stream.shutdown().await
 }
 
-/// Share of a stream in the bytes of incomplete frames.
-struct Share {
-    total: Arc<AtomicUsize>,
-    mine: usize,
+/// Sends the reason for a rejection. Closing the socket with unread data would reset the connection and discard it.
+async fn refuse(shared: &Shared, mut stream: TcpStream, error: &WireError) -> io::Result<()> {
+    let response = shared.write(|inner, now| inner.core.on_invalid_stream(now, error));
+    stream.write_all(&response).await?;
+    metrics::TCP_SENT.add(response.len() as u64);
+    stream.shutdown().await?;
+    tokio::io::copy(&mut stream.take(DISCARDED_BYTES_MAX), &mut tokio::io::sink()).await.map(drop)
 }
 
-impl Share {
-    fn grow(&mut self, bytes: usize) -> io::Result<()> {
-        self.mine += bytes;
-        if self.total.fetch_add(bytes, Ordering::Relaxed) + bytes > UNFINISHED_BYTES_MAX {
-            return Err(io::Error::other("too many bytes of unfinished gossip frames"));
-        }
-        Ok(())
-    }
-}
-
-impl Drop for Share {
-    fn drop(&mut self) {
-        self.total.fetch_sub(self.mine, Ordering::Relaxed);
-    }
-}
-
-async fn read_frame(stream: &mut TcpStream, mut share: Option<&mut Share>) -> io::Result<Frame> {
+async fn read_frame(stream: &mut TcpStream, mut charge: Option<&mut Charge>) -> io::Result<Frame> {
     let mut reader = FrameReader::new();
     let mut buffer = vec![0; READ_BYTES];
     loop {
@@ -105,8 +111,8 @@ async fn read_frame(stream: &mut TcpStream, mut share: Option<&mut Share>) -> io
         if len == 0 {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed before a whole frame came"));
         }
-        if let Some(share) = &mut share {
-            share.grow(len)?;
+        if charge.as_mut().is_some_and(|charge| !charge.add(len)) {
+            return Err(io::Error::other("too many bytes of unfinished gossip frames"));
         }
         let frame = reader.push(&buffer[..len]);
         if let Some(frame) = frame.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))? {

@@ -48,6 +48,8 @@ pub struct Datacenters {
     node: NodeName,
     tls: Arc<AgentTls>,
     hold: Duration,
+    /// Source address of connections.
+    source: Option<std::net::IpAddr>,
     remotes: Mutex<BTreeMap<String, Arc<RemoteDatacenter>>>,
     wan: OnceLock<Pool>,
 }
@@ -158,7 +160,13 @@ impl Datacenters {
     #[must_use]
     pub fn new(datacenter: impl Into<String>, node: NodeName, tls: Arc<AgentTls>, hold: Duration) -> Self {
         let (remotes, wan) = (Mutex::default(), OnceLock::new());
-        Self { datacenter: datacenter.into(), node, tls, hold, remotes, wan }
+        Self { datacenter: datacenter.into(), node, tls, hold, source: None, remotes, wan }
+    }
+
+    /// Sets the source address of connections.
+    #[must_use]
+    pub fn with_source(self, source: std::net::IpAddr) -> Self {
+        Self { source: Some(source), ..self }
     }
 
     fn with_remotes<R>(&self, act: impl FnOnce(&mut BTreeMap<String, Arc<RemoteDatacenter>>) -> R) -> R {
@@ -204,7 +212,8 @@ impl Datacenters {
         for name in names.into_iter().filter(|name| !name.is_empty() && *name != self.datacenter) {
             let remote = self.with_remotes(|remotes| remotes.get(name).cloned());
             let remote = remote.unwrap_or_else(|| {
-                let pool = ConnectionPool::to_datacenter(self.tls.clone(), name);
+                let pool = ConnectionPool::to_datacenter(self.tls.clone(), name)
+                    .with_origin(rpc::pool::Origin { address: self.source, is_server: false });
                 Arc::new(RemoteDatacenter { datacenter: name.to_owned(), pool, state: Mutex::default() })
             });
             let previous: Vec<KnownServer> =

@@ -3,6 +3,7 @@
 //! The `server` crate makes the decisions without I/O. This crate connects it to Raft, the network and timers.
 
 mod acl;
+mod authentication;
 pub mod auto_config;
 mod autopilot;
 mod connect_ca;

@@ -22,7 +22,11 @@ impl Server {
     pub fn respond_immediately(&self, request: &Request) -> Option<Result<Response, RequestError>> {
         let Action::Read(options, query) = &request.action else { return None };
         let is_elsewhere = !self.is_for_us(request) || self.replicator.primary.is_some();
-        if is_elsewhere || options.min_index > 0 || matches!(query, Query::ExecuteQuery(_)) {
+        if is_elsewhere
+            || options.min_index > 0
+            || blocking::is_expensive(options)
+            || matches!(query, Query::ExecuteQuery(_))
+        {
             return None;
         }
         let is_leader = self.raft.leadership().is_local();
@@ -72,6 +76,21 @@ impl Server {
     }
 
     pub(super) async fn read(
+        &self,
+        token: &Token,
+        options: &ReadOptions,
+        query: Query,
+        done: Consistency,
+    ) -> Result<Response, RequestError> {
+        if blocking::is_expensive(options) {
+            return Box::pin(budget::run_expensive(self.trust(token), self.read_here(token, options, query, done)))
+                .await;
+        }
+        self.read_here(token, options, query, done).await
+    }
+
+    /// Executes a read on the current thread.
+    async fn read_here(
         &self,
         token: &Token,
         options: &ReadOptions,

@@ -696,12 +696,24 @@ fn failed(text: String) -> RequestError {
 #[derive(Clone)]
 pub struct RpcHandler(pub Arc<Server>);
 
-impl rpc::listener::Handler for RpcHandler {
+impl rpc::calls::Handler for RpcHandler {
+    fn has_server_at(&self, address: std::net::IpAddr) -> bool {
+        self.0.directory.has_server_at(address)
+    }
+
+    fn is_authenticated(&self, head: &[u8]) -> bool {
+        self.0.is_call_authenticated(head)
+    }
+
+    fn confirm(&self, head: &[u8]) -> impl Future<Output = rpc::calls::Verdict> + Send {
+        self.0.confirm_call(head)
+    }
+
     fn is_for_servers(&self, method: u8) -> bool {
         Method::from_byte(method).is_some_and(Method::is_for_servers)
     }
 
-    fn handle(&self, connection_kind: ConnectionKind, method: u8, payload: Bytes) -> rpc::listener::Answer {
+    fn handle(&self, connection_kind: ConnectionKind, method: u8, payload: Bytes) -> rpc::calls::Answer {
         let server = self.0.clone();
         let method = Method::from_byte(method);
         Box::pin(async move {

@@ -16,8 +16,8 @@ use state::{Reader, Source, Table, View, Watches};
 
 use crate::acl::{Caller, Guard};
 use crate::endpoint;
-use crate::limits::{JITTER_PART, WAIT_DEFAULT, WAIT_MAX};
-use crate::request::{Body, Form, Page, Query, ReadOptions, RequestError};
+use crate::limits::{FILTER_STEPS_MAX, JITTER_PART, UNAUTHENTICATED_FILTER_STEPS_MAX, WAIT_DEFAULT, WAIT_MAX};
+use crate::request::{Body, ErrorKind, Form, Page, Query, ReadOptions, RequestError};
 use crate::result_cache::{QueryResult, ReadKey, Shared};
 
 /// Requester of a read. Its permissions are resolved again for each view, because they can change while a read waits.
@@ -60,6 +60,12 @@ pub fn wait_time(wait_ms: u64, random: u32) -> Duration {
     wait + (wait / JITTER_PART).mul_f64(f64::from(random) / f64::from(u32::MAX))
 }
 
+/// Returns whether a read can take so long that it must not run on the threads that serve other requests.
+#[must_use]
+pub fn is_expensive(options: &ReadOptions) -> bool {
+    filter::is_expensive(&options.filter)
+}
+
 /// Executes a query on published views, and waits if the options request it. The caller must ensure that the views are
 /// fresh enough for the requested consistency.
 ///
@@ -87,7 +93,7 @@ where
 {
     let min_index = if endpoint::never_blocks(&query) { 0 } else { options.min_index };
     let read = Read::new(shared, requester, options, query, min_index > 0)?;
-    let source = endpoint::source(&read.query, read.filter.is_some());
+    let source = endpoint::source(&read.query, read.has_filter);
     if min_index == 0 {
         return read.answer(&reader.load());
     }
@@ -147,6 +153,8 @@ struct Read<'a> {
     filter_text: String,
     page: Page,
     requester: Requester<'a>,
+    has_filter: bool,
+    /// The filter if it is cheap. An expensive one is parsed for each evaluation, so that waiting reads stay small.
     filter: Option<Filter>,
     shared: &'a Shared,
     form: Form,
@@ -163,8 +171,9 @@ impl<'a> Read<'a> {
     ) -> Result<Self, RequestError> {
         endpoint::check_query(&query)?;
         let filter = endpoint::parse_filter(&query, &options.filter)?;
+        let (has_filter, filter) = (filter.is_some(), filter.filter(|_| !is_expensive(options)));
         let (filter_text, page, form) = (options.filter.clone(), options.page.clone(), options.form);
-        Ok(Self { query, filter_text, page, requester, filter, shared, form, is_waiting })
+        Ok(Self { query, filter_text, page, requester, has_filter, filter, shared, form, is_waiting })
     }
 
     fn key(&self, caller: &Caller) -> ReadKey {
@@ -174,7 +183,7 @@ impl<'a> Read<'a> {
 
     fn answer(&self, view: &View) -> Result<Reading, RequestError> {
         let caller = self.requester.caller(view, &self.query)?;
-        let source = endpoint::source(&self.query, self.filter.is_some());
+        let source = endpoint::source(&self.query, self.has_filter);
         // The index is taken from this view even if the cached result is from another one. The result is never older
         // than the index.
         let index = view.index_of(source.as_source()).max(1);
@@ -208,7 +217,21 @@ impl<'a> Read<'a> {
 
     /// Evaluates the query on this view.
     fn make(&self, view: &View, caller: &Caller) -> Result<QueryResult, RequestError> {
-        let (query, filter, datacenter) = (&self.query, self.filter.as_ref(), self.shared.datacenter());
+        if !self.has_filter || self.filter.is_some() {
+            return self.evaluate(view, caller, self.filter.as_ref());
+        }
+        let steps = if caller.is_authenticated() { FILTER_STEPS_MAX } else { UNAUTHENTICATED_FILTER_STEPS_MAX };
+        let filter = endpoint::parse_filter(&self.query, &self.filter_text)?.map(|it| it.with_steps_max(steps));
+        let result = self.evaluate(view, caller, filter.as_ref());
+        if filter.is_some_and(|filter| filter.is_exhausted()) {
+            let text = format!("the filter needs more than {steps} steps for these rows: simplify it");
+            return Err(RequestError::new(ErrorKind::BadRequest, text));
+        }
+        result
+    }
+
+    fn evaluate(&self, view: &View, caller: &Caller, filter: Option<&Filter>) -> Result<QueryResult, RequestError> {
+        let (query, datacenter) = (&self.query, self.shared.datacenter());
         if self.form == Form::Json {
             return endpoint::render(view, caller, query, filter, &self.page, datacenter);
         }
@@ -219,7 +242,7 @@ impl<'a> Read<'a> {
 
     /// Returns the data that the result depends on.
     fn watches(&self, view: &View) -> Watches {
-        let mut watches = view.watches(endpoint::source(&self.query, self.filter.is_some()).as_source());
+        let mut watches = view.watches(endpoint::source(&self.query, self.has_filter).as_source());
         if endpoint::is_sorted_by_distance(&self.query) {
             watches.extend(view.watches(Source::Tables(&[Table::Coordinates])));
         }

@@ -131,3 +131,15 @@ pub const PEERING_HEARTBEAT: Duration = Duration::from_secs(5);
 
 /// Time without contact after which a peering is considered failing.
 pub const PEERING_SILENCE_MAX: Duration = Duration::from_secs(15);
+
+/// Maximum number of steps that a filter can take for one result; about ten seconds in the worst case.
+pub const FILTER_STEPS_MAX: u64 = 1_000_000_000;
+
+/// The same limit for unauthenticated callers.
+pub const UNAUTHENTICATED_FILTER_STEPS_MAX: u64 = 50_000_000;
+
+/// Maximum length of a name for which a template is rendered, in bytes.
+pub const TEMPLATE_NAME_BYTES_MAX: usize = 512;
+
+/// Maximum number of cached regular expressions of templates.
+pub const TEMPLATE_REGEXES_MAX: usize = 64;

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use arc_swap::ArcSwapOption;
+use bounded_cache::{KEY_BYTES_MAX, key_bytes};
 use bytes::Bytes;
 use state::Watches;
 
@@ -54,6 +55,8 @@ pub(crate) struct Slot {
     cached: ArcSwapOption<CachedEvaluation>,
     /// Held during an evaluation, so that concurrent equal queries wait for its result.
     evaluating: Mutex<()>,
+    /// Reserved size of the key; `None` if the entry is not in the cache.
+    key: Option<SizeGuard>,
 }
 
 /// Cache of query results of a server.
@@ -92,24 +95,35 @@ impl Shared {
         &self.datacenter
     }
 
-    /// Returns the total size of the cached results, in bytes.
+    /// Returns the total size of the cached results and their keys, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the cache entry of a query, and creates it if necessary.
+    /// Returns the cache entry of a query, and creates it if necessary. A query with a large key gets an entry that
+    /// is not in the cache.
     pub(crate) fn slot(&self, key: &ReadKey) -> Arc<Slot> {
         let shard = &self.shards[self.hasher.hash_one(key) as usize % SHARDS];
         if let Some(slot) = shard.read().unwrap_or_else(PoisonError::into_inner).get(key) {
             return Arc::clone(slot);
+        }
+        let bytes = key_bytes(key);
+        if bytes > KEY_BYTES_MAX {
+            return Arc::default();
         }
         let is_enough = |responses| responses < CACHED_RESULTS_MAX / SHARDS;
         if !is_enough(shard.read().unwrap_or_else(PoisonError::into_inner).len()) {
             evict(shard, is_enough);
         }
         let mut map = shard.write().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(map.entry(key.clone()).or_default())
+        let create = || Arc::new(Slot { key: Some(self.reserve(bytes)), ..Slot::default() });
+        Arc::clone(map.entry(key.clone()).or_insert_with(create))
+    }
+
+    fn reserve(&self, bytes: usize) -> SizeGuard {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        SizeGuard { bytes, total: Arc::clone(&self.bytes) }
     }
 
     /// Returns whether a response of this size can be cached, after evicting others.
@@ -140,9 +154,8 @@ impl Shared {
         slot.cached.store(None);
         let (result, watches) = evaluate()?;
         let bytes = result.bytes();
-        if self.has_capacity(bytes) {
-            self.bytes.fetch_add(bytes, Ordering::Relaxed);
-            let budget = SizeGuard { bytes, total: Arc::clone(&self.bytes) };
+        if slot.key.is_some() && self.has_capacity(bytes) {
+            let budget = self.reserve(bytes);
             slot.cached.store(Some(Arc::new(CachedEvaluation { result: result.clone(), watches, _budget: budget })));
         }
         Ok(result)

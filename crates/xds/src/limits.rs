@@ -17,7 +17,7 @@ pub const NAMES_MAX: usize = 20_000;
 /// Largest regular expression that Envoy accepts, in instructions of RE2. Envoy's default of 100 is too small for a UUID.
 pub const PATTERN_SIZE_MAX: u32 = 1 << 20;
 
-/// Time for the first request of a stream, and for the handshake of its connection.
+/// Time for the first request of a stream.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time for a proxy to appear in the catalog, because it may start before it is registered.
@@ -34,3 +34,18 @@ pub const RETRY_FIRST: Duration = Duration::from_millis(500);
 
 /// Longest such pause.
 pub const RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// Connections of one agent; others are closed.
+pub const CONNECTIONS_MAX: usize = STREAMS_MAX + 4096;
+
+/// Concurrent streams of one connection. Envoy needs one.
+pub const STREAMS_PER_CONNECTION_MAX: u32 = 8;
+
+/// Streams that a connection can start until one has a valid token; then it is closed.
+pub const UNAUTHENTICATED_STREAMS_MAX: usize = 32;
+
+/// Largest headers of a stream, bytes.
+pub const HEADER_BYTES_MAX: u32 = 8 * 1024;
+
+/// Time after which a connection without a stream is closed.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -31,6 +31,40 @@ fn regular_expressions_are_limited() {
     assert!(matches!(parse(r"Node matches `((\pL{900}){900}){900}`"), Err(FilterError::Regex { .. })));
 }
 
+#[test]
+fn classes_that_are_slow_to_compile_are_limited() {
+    let is_too_large = |text: &str| parse(text).is_err_and(|error| error.to_string().contains("is too large"));
+    let classes = [r"\p{Any}", r"[\x00-\x{10FFFF}]", r"[\S]", r"[[:^alpha:]]", r"[a[^b]]", r"[\W&&\D]"];
+    for class in classes {
+        for pattern in [format!("(?i){}", class.repeat(100)), format!("(?si:{}){{0}}", class.repeat(100))] {
+            assert!(is_too_large(&format!("Node matches `{pattern}`")), "{class}");
+            assert!(filter::pattern::compile(&pattern).is_err(), "{class}");
+        }
+    }
+    assert!(is_too_large(&format!("Node matches `(?i){}\\S{}`", "[a".repeat(100), "]".repeat(100))));
+    assert!(is_too_large(&format!("Node matches `({}){{0}}`", r"\w".repeat(5000))));
+    for ordinary in [r"(?i)^[\w-]+\.[\p{L}\p{N}]+$", r"^\d{1,3}(\.\d{1,3}){3}$", r"(?i)^web-[^.]+\s\S*", r"^\w{1,12}$"]
+    {
+        parse(&format!("Node matches `{ordinary}`")).unwrap();
+    }
+}
+
+#[test]
+fn the_regular_expressions_of_a_filter_share_the_limits() {
+    let many = |pattern: &str, count: usize| vec![format!("Node matches `{pattern}`"); count].join(" or ");
+    assert!(parse(&many(r"\w{10}", 1)).is_ok());
+    assert!(matches!(parse(&many(r"\w{10}", REGEX_COUNT_MAX)), Err(FilterError::Regex { .. })));
+}
+
+#[test]
+fn an_evaluation_ends_when_its_steps_are_used_up() {
+    let value = serde_json::json!({"Node": "a".repeat(100)});
+    let row = filter::JsonRow { value: &value, schema: &NODE };
+    let filter = parse("Node matches `a{1,50}`").unwrap().with_steps_max(50_000);
+    assert!(filter.matches(&row) && !filter.is_exhausted());
+    assert!((0..10).any(|_| !filter.matches(&row)) && filter.is_exhausted());
+}
+
 /// Generates text from tokens of the language, which covers more of the parser than arbitrary text.
 fn pieces() -> impl Strategy<Value = String> {
     let piece = prop::sample::select(vec![

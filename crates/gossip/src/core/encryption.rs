@@ -2,12 +2,12 @@
 //! enable encryption: first no node verifies or encrypts, then all encrypt, then all verify.
 
 use super::{GossipCore, Output};
-use crate::keyring::{Keyring, SEAL_OVERHEAD};
+use crate::keyring::{FrameVerifier, Keyring, SEAL_OVERHEAD};
 use crate::limits::DATAGRAM_BYTES_MAX;
 use crate::time::Time;
 use crate::wire::WireError;
 use crate::wire::stream::{Frame, SEAL_HEAD};
-use crate::wire::swim::Message;
+use crate::wire::swim::{Message, kind};
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -40,6 +40,26 @@ impl GossipCore {
             Err(_) if !encryption.verify_incoming => Ok(Cow::Borrowed(bytes)),
             Err(error) => Err(error),
         }
+    }
+
+    /// Checks the first byte of an incoming stream, so that a frame that cannot be accepted is never decoded.
+    pub fn check_stream_start(&self, first: u8) -> Result<(), WireError> {
+        match &self.encryption {
+            None if first == kind::ENCRYPT => Err(WireError::Encrypted),
+            Some(encryption) if encryption.verify_incoming && first != kind::ENCRYPT => Err(WireError::NotEncrypted),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns a verifier for encrypted frames; `None` without encryption.
+    pub fn frame_verifier(&self) -> Option<FrameVerifier> {
+        self.encryption.as_ref().map(|encryption| encryption.keyring.verifier())
+    }
+
+    /// Rejects an incoming stream. Returns the response for the peer.
+    pub fn on_invalid_stream(&mut self, now: Time, error: &WireError) -> Vec<u8> {
+        self.now = now;
+        self.refuse(error)
     }
 
     /// Decrypts a stream frame if necessary.

@@ -31,6 +31,9 @@ pub(super) fn all(role: &Role, settings: &Tls, given: &RuntimeCertificates) -> R
     };
     current.https = http_config(&settings.https, b"http/1.1")?;
     current.grpc = http_config(&settings.grpc, b"h2")?;
+    if settings.grpc.verify_incoming {
+        current.grpc_clients = Some(authorities(&settings.grpc, &[])?.of_clients(provider(), false)?);
+    }
     let rpc = &settings.internal_rpc;
     if role.is_server && rpc.has_identity() {
         let agents = (given, &given.of_agents[..], role.accepts_no_client_cert);

@@ -69,6 +69,7 @@ pub struct AgentTls {
 struct Current {
     https: Option<Arc<ServerConfig>>,
     grpc: Option<Arc<ServerConfig>>,
+    grpc_clients: Option<Arc<dyn ClientCertVerifier>>,
     rpc_in: Option<Arc<ServerConfig>>,
     /// Verifier with only the authorities from the files, which are those of servers.
     of_servers: Option<Arc<dyn ClientCertVerifier>>,
@@ -156,6 +157,19 @@ impl AgentTls {
     #[must_use]
     pub fn expires_in(&self) -> Option<Duration> {
         expiry::soonest(&self.current.load().presented)
+    }
+
+    /// Returns whether only the certificate of a server can open the connections of servers.
+    #[must_use]
+    pub fn verifies_servers(&self) -> bool {
+        let settings = self.settings.load();
+        settings.internal_rpc.verify_incoming && settings.verify_server_hostname
+    }
+
+    /// Returns the verifier for the certificates of gRPC clients; `None` without `tls.grpc.verify_incoming`.
+    #[must_use]
+    pub fn grpc_client_verifier(&self) -> Option<Arc<dyn ClientCertVerifier>> {
+        self.current.load().grpc_clients.clone()
     }
 
     /// Performs the TLS handshake with an HTTPS client, with a timeout.

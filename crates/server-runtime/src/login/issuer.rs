@@ -54,7 +54,8 @@ pub struct IssuerMetadata {
     pub token_endpoint: String,
 }
 
-type IssuerKey = (String, String);
+/// URL and digest of the certificate authorities, which can be too large for a key.
+type IssuerKey = (String, Vec<u8>);
 
 /// Issuers by URL and certificate authorities.
 pub struct Issuers(BoundedCache<IssuerKey, (Instant, Arc<IssuerMetadata>)>);
@@ -90,7 +91,9 @@ impl Issuers {
             KeySource::Static(keys) => {
                 return Ok(Arc::new(IssuerMetadata { keys: keys.clone(), ..IssuerMetadata::default() }));
             }
-            KeySource::Url(url, ca) | KeySource::Discovery(url, ca) => (url.clone(), ca.clone()),
+            KeySource::Url(url, ca) | KeySource::Discovery(url, ca) => {
+                (url.clone(), ring::digest::digest(&ring::digest::SHA256, ca.as_bytes()).as_ref().to_vec())
+            }
         };
         if let Some((since, known)) = self.0.get(&key)
             && since.elapsed() < age.longest()

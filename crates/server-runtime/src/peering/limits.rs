@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Maximum number of connections from peers to a server.
-pub const CONNECTIONS_MAX: usize = 1024;
+/// Maximum number of connections from peers to a server. Unauthenticated ones cannot take the last 1,024.
+pub const CONNECTIONS_MAX: usize = 1024 + budget::limits::GRPC_NEWCOMERS.total;
 
 /// Timeout for the connection and for the TLS handshake.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

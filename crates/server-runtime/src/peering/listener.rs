@@ -1,29 +1,31 @@
 //! Server side of peering connections. Any server accepts them, and forwards each message to the leader of its cluster.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener as StdListener};
+use std::net::{IpAddr, SocketAddr, TcpListener as StdListener};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
+use budget::limits::GRPC_NEWCOMERS;
+use budget::{MemoryBudget, Newcomer, Newcomers};
 use bytes::Bytes;
 use config::Config;
+use rpc::calls::{self, Answer, Client, Handler, Verdict, serve_calls};
 use rpc::connection::tune;
 use rpc::frame::ConnectionKind;
 use rpc::limits::HOLD_RETRY;
-use rpc::listener::{Answer, Handler, serve_calls};
-use rpc::message;
-use rpc::tls::reason;
+use rpc::message::{self, leading_field};
+use rpc::tls::{AgentTls, reason};
 use rpc::wire::Wire;
-use server::peering::{PeerCall, PeerReply, PeeringRequest};
+use server::peering::{self, Admission, PeerCall, PeerMessage, PeerReply, PeeringRequest};
 use server::request::{Action, Cluster, Request, RequestError, Response};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
-use super::certificate::Certificate;
+use super::certificate::{Certificate, tls_config};
 use super::{ALPN, HTTP2, limits};
 use crate::server::Server;
 
@@ -42,8 +44,11 @@ impl Drop for PeerListener {
 pub type ProxyConnection = TlsStream<TcpStream>;
 
 struct Shared {
-    handler: PeerHandler,
-    proxies: mpsc::Sender<ProxyConnection>,
+    server: Arc<Server>,
+    tls: Arc<AgentTls>,
+    newcomers: Arc<Newcomers>,
+    memory: Arc<MemoryBudget>,
+    proxies: mpsc::Sender<(ProxyConnection, IpAddr)>,
     certificate: Certificate,
     permits: Arc<Semaphore>,
     closed: CancellationToken,
@@ -80,11 +85,15 @@ impl PeerListener {
     pub fn start(
         sockets: Vec<StdListener>,
         local: &Arc<Server>,
-        proxies: mpsc::Sender<ProxyConnection>,
+        tls: &Arc<AgentTls>,
+        proxies: mpsc::Sender<(ProxyConnection, IpAddr)>,
     ) -> io::Result<Self> {
         let closed = CancellationToken::new();
         let shared = Arc::new(Shared {
-            handler: PeerHandler(Arc::clone(local)),
+            server: Arc::clone(local),
+            tls: Arc::clone(tls),
+            newcomers: Newcomers::new(GRPC_NEWCOMERS),
+            memory: calls::memory_budget(),
             proxies,
             certificate: Certificate::default(),
             permits: Arc::new(Semaphore::new(limits::CONNECTIONS_MAX)),
@@ -113,10 +122,16 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
                     );
                     continue;
                 };
+                let handler =
+                    PeerHandler { server: Arc::clone(&shared.server), newcomer: shared.newcomers.admit(peer.ip()) };
                 let shared = Arc::clone(&shared);
                 tokio::spawn(async move {
                     let _permit = permit;
-                    if let Err(cause) = serve(stream, peer, &shared).await {
+                    let served = tokio::select! {
+                        served = serve(stream, peer, &handler, &shared) => served,
+                        () = handler.newcomer.dismissed() => Err("it did not authenticate in time".to_owned()),
+                    };
+                    if let Err(cause) = served {
                         tracing::info!(target: "agent::peering", %peer, %cause, "rejected a peering connection");
                     }
                 });
@@ -130,36 +145,92 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
     }
 }
 
-async fn serve(stream: TcpStream, peer: SocketAddr, shared: &Shared) -> Result<(), String> {
+/// Performs the TLS handshake. Peers authenticate with a secret; all other clients are subject to
+/// `tls.grpc.verify_incoming`.
+async fn handshake(stream: TcpStream, shared: &Shared) -> Result<TlsStream<TcpStream>, String> {
+    let failed = |error: io::Error| format!("TLS: {}", reason(&error));
+    let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await.map_err(failed)?;
+    let is_peer = start.client_hello().alpn().is_some_and(|mut offered| offered.any(|protocol| protocol == ALPN));
+    let (view, datacenter) = (shared.server.raft().reader().view(), shared.server.datacenter());
+    let identity = shared.certificate.current(&view, datacenter)?;
+    drop(view);
+    let config = match is_peer {
+        true => tls_config(identity, ALPN, None)?,
+        false => tls_config(identity, HTTP2, shared.tls.grpc_client_verifier())?,
+    };
+    start.into_stream(Arc::new(config)).await.map_err(failed)
+}
+
+async fn serve(stream: TcpStream, peer: SocketAddr, handler: &PeerHandler, shared: &Shared) -> Result<(), String> {
     tune(&stream).map_err(|error| error.to_string())?;
-    let local = &shared.handler.0;
-    let config = shared.certificate.config(&local.raft().reader().view(), local.datacenter())?;
-    let handshake = timeout(limits::CONNECT_TIMEOUT, Box::pin(TlsAcceptor::from(config).accept(stream)));
     let accepted = tokio::select! {
-        accepted = handshake => accepted,
+        accepted = timeout(limits::CONNECT_TIMEOUT, Box::pin(handshake(stream, shared))) => accepted,
         () = shared.closed.cancelled() => return Ok(()),
     };
-    let stream =
-        accepted.map_err(|_| "TLS handshake timed out")?.map_err(|error| format!("TLS: {}", reason(&error)))?;
+    let stream = accepted.map_err(|_| "TLS handshake timed out")??;
     match stream.get_ref().1.alpn_protocol() {
         Some(ALPN) => {}
-        Some(HTTP2) => return shared.proxies.send(stream).await.map_err(|_| "the agent is stopping".to_owned()),
+        Some(HTTP2) => {
+            return shared.proxies.send((stream, peer.ip())).await.map_err(|_| "the agent is stopping".to_owned());
+        }
         _ => return Err("the client supports neither the peering protocol nor HTTP/2 (ALPN)".to_owned()),
     }
-    serve_calls(Wire::tls(stream), ConnectionKind::Requests, false, peer, &shared.handler, &shared.closed).await;
+    let (memory, charged) = (Arc::clone(&shared.memory), Some(peer.ip()));
+    let client = Client { kind: ConnectionKind::Requests, may_serve: false, peer, memory, charged };
+    serve_calls(Wire::tls(stream), &client, handler, &shared.closed).await;
     Ok(())
 }
 
-/// Handler for the messages of peers.
-struct PeerHandler(Arc<Server>);
+/// Handler for the messages on one connection.
+struct PeerHandler {
+    server: Arc<Server>,
+    newcomer: Newcomer,
+}
+
+/// Returns a call with the credentials at the start of a payload, and a message that changes nothing.
+fn credentials(head: &[u8]) -> Option<PeerCall> {
+    Some(PeerCall {
+        peering: leading_field(head, "peering")?,
+        establishment_secret: leading_field(head, "establishment_secret")?,
+        secret: leading_field(head, "secret")?,
+        message: PeerMessage::Versions,
+    })
+}
 
 impl Handler for PeerHandler {
     fn is_for_servers(&self, _: u8) -> bool {
         false
     }
 
+    fn has_server_at(&self, _: IpAddr) -> bool {
+        false
+    }
+
+    fn is_authenticated(&self, head: &[u8]) -> bool {
+        let Some(call) = credentials(head) else { return false };
+        let view = self.server.raft().reader().load();
+        let known = view.peering_by_id(&call.peering).filter(|known| !known.state.is_over());
+        let is_valid = known.is_some_and(|known| peering::admit(known, &call) != Admission::Refused);
+        if is_valid {
+            self.newcomer.authenticate();
+        }
+        is_valid
+    }
+
+    async fn confirm(&self, head: &[u8]) -> Verdict {
+        let reply = match credentials(head) {
+            Some(call) => handle_call(&self.server, call).await,
+            None => Ok(PeerReply::Failed("invalid message: it does not start with the secrets".to_owned())),
+        };
+        match reply {
+            Ok(PeerReply::Versions(_)) => Verdict::Authenticated,
+            Ok(reply) => Verdict::Denied(message::encode(&reply)),
+            Err(_) => Verdict::Unknown,
+        }
+    }
+
     fn handle(&self, _: ConnectionKind, method: u8, payload: Bytes) -> Answer {
-        let local = Arc::clone(&self.0);
+        let local = Arc::clone(&self.server);
         Box::pin(async move {
             let reply = match message::decode::<PeerCall>(&payload) {
                 Ok(call) if method == super::CALL => {

@@ -125,7 +125,9 @@ async fn an_incomplete_greeting_times_out() {
     let mut streams = Vec::new();
     for length in 0..HANDSHAKE_REQUEST_BYTES {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
-        let handshake = HandshakeRequest { connection_kind: ConnectionKind::Requests, server: None }.encode();
+        let handshake =
+            HandshakeRequest { connection_kind: ConnectionKind::Requests, server: None, is_from_server: false }
+                .encode();
         stream.write_all(&handshake[..length]).await.unwrap();
         streams.push(stream);
     }
@@ -140,7 +142,7 @@ async fn invalid_frames_close_the_connection_and_invalid_calls_get_an_error() {
     for connection_kind in
         [ConnectionKind::Requests, ConnectionKind::Entries, ConnectionKind::Heartbeats, ConnectionKind::Snapshots]
     {
-        let handshake = HandshakeRequest { connection_kind, server: Some(server.id) }.encode();
+        let handshake = HandshakeRequest { connection_kind, server: Some(server.id), is_from_server: false }.encode();
         let mut stream = TcpStream::connect(server.address).await.unwrap();
         stream.write_all(&handshake).await.unwrap();
         let mut insert_remote_token = [0; HANDSHAKE_RESPONSE_BYTES];
@@ -173,7 +175,10 @@ async fn one_address_cannot_take_all_connections() {
     for _ in 0..rpc::limits::CONNECTIONS_PER_ADDRESS_MAX + 10 {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
         stream
-            .write_all(&HandshakeRequest { connection_kind: ConnectionKind::Requests, server: None }.encode())
+            .write_all(
+                &HandshakeRequest { connection_kind: ConnectionKind::Requests, server: None, is_from_server: false }
+                    .encode(),
+            )
             .await
             .unwrap();
         let mut insert_remote_token = [0; HANDSHAKE_RESPONSE_BYTES];

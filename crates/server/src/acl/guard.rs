@@ -143,6 +143,14 @@ impl Caller {
         self.0.as_ref().is_none_or(|known| known.scope.authorizer.allows_some(resource, level))
     }
 
+    /// Returns whether the caller has a token, or can change something without one. Other callers get small budgets.
+    #[must_use]
+    pub fn is_authenticated(&self) -> bool {
+        let can_write = |resource| self.allows(resource, "", Level::Write) || self.allows_some(resource, Level::Write);
+        self.token().is_some_and(|token| token.accessor_id != ANONYMOUS_ACCESSOR)
+            || Resource::ALL.into_iter().any(can_write)
+    }
+
     /// Returns whether listing keys requires the `list` level for the prefix.
     pub(super) fn needs_key_list(&self) -> bool {
         self.0.as_ref().is_some_and(|known| known.scope.key_list_policy)

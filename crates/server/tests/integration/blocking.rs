@@ -126,21 +126,25 @@ fn equal_queries_share_a_result_until_the_data_changes() {
         Body::Rows(_) => panic!("JSON was asked for"),
     };
     let first = encoded(&fixture);
+    let bytes = fixture.shared.bytes();
+    assert!(bytes > first.len(), "the key counts too");
     fixture.put("q/a", "1");
     assert_eq!(encoded(&fixture).as_ptr(), first.as_ptr(), "nothing under the prefix has changed");
     fixture.put("p/a", "2");
     assert_ne!(encoded(&fixture), first);
-    assert_eq!(fixture.shared.bytes(), encoded(&fixture).len());
+    assert_eq!(fixture.shared.bytes(), bytes);
 }
 
 #[test]
 fn the_number_of_cached_results_is_limited() {
     let mut fixture = Fixture::new();
     fixture.put("k", "1");
+    fixture.json(list("none/00000"));
+    let entry_bytes = fixture.shared.bytes();
     for number in 0..20_000 {
-        fixture.json(list(&format!("none/{number}")));
+        fixture.json(list(&format!("none/{number:05}")));
     }
-    assert!(fixture.shared.bytes() <= 2 * server::limits::CACHED_RESULTS_MAX);
+    assert!(fixture.shared.bytes() <= entry_bytes * server::limits::CACHED_RESULTS_MAX);
 }
 
 #[test]

@@ -40,6 +40,12 @@ fn cut(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_MAX)]
 }
 
+/// Returns whether the rest of a path is a secret after the pattern of this route.
+#[must_use]
+pub fn precedes_secret(pattern: &str) -> bool {
+    SECRET_PATHS.contains(&pattern)
+}
+
 /// Returns the path without the secret in it.
 fn redacted(path: &str) -> String {
     match SECRET_PATHS.iter().find(|pattern| path.starts_with(*pattern)) {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use config::AuditSink;
 
-pub use event::{AuditedRequest, Stage};
+pub use event::{AuditedRequest, Stage, precedes_secret};
 
 use crate::Counter;
 use crate::background_writer::BackgroundWriter;

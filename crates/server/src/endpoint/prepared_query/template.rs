@@ -1,17 +1,25 @@
 //! Query templates, whose texts contain `${...}` expressions and which are rendered for a name.
 
+use std::sync::{Arc, LazyLock};
+
+use bounded_cache::BoundedCache;
 use filter::pattern;
 use model::{CheckId, NAME_PREFIX_MATCH, PreparedQuery, TextMap};
 use regex::Regex;
 
 use super::expression::{Scope, WrongText, fill};
 use crate::endpoint::failed;
+use crate::limits::{TEMPLATE_NAME_BYTES_MAX, TEMPLATE_REGEXES_MAX};
 use crate::request::RequestError;
+
+/// Compiled regular expressions by their text. Anybody can execute a template, but only its author pays for compiling.
+static REGEXES: LazyLock<BoundedCache<String, Result<Arc<Regex>, String>>> =
+    LazyLock::new(|| BoundedCache::new(TEMPLATE_REGEXES_MAX));
 
 /// Template with its compiled regular expression.
 pub(super) struct Template<'a> {
     query: &'a PreparedQuery,
-    regexp: Option<Regex>,
+    regexp: Option<Arc<Regex>>,
 }
 
 impl<'a> Template<'a> {
@@ -25,10 +33,9 @@ impl<'a> Template<'a> {
             return Err(wrong(format!("Bad Template.Type '{}'", query.template.kind)));
         }
         let text = &query.template.regexp;
-        let regexp = match text.as_str() {
-            "" => None,
-            _ => Some(pattern::compile(text).map_err(|reason| wrong(format!("Bad Regexp: {reason}")))?),
-        };
+        let compiled = || REGEXES.get_or_insert_with(text, || pattern::compile(text).map(Arc::new));
+        let regexp = (!text.is_empty()).then(compiled).transpose();
+        let regexp = regexp.map_err(|reason| wrong(format!("Bad Regexp: {reason}")))?;
         Ok(Self { query, regexp })
     }
 
@@ -37,6 +44,9 @@ impl<'a> Template<'a> {
     /// # Errors
     /// Returns an error that names the field which cannot be interpolated.
     pub(super) fn render(&self, name: &str) -> Result<PreparedQuery, String> {
+        if name.len() > TEMPLATE_NAME_BYTES_MAX {
+            return Err(format!("the name is too long for a template: the limit is {TEMPLATE_NAME_BYTES_MAX} bytes"));
+        }
         let groups = self.regexp.as_ref().and_then(|regexp| regexp.captures(name));
         let group = |number: i64| {
             let number = usize::try_from(number).ok()?;

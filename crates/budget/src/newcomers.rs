@@ -1,0 +1,164 @@
+//! Connections that have not authenticated yet.
+//!
+//! A new connection is never refused, because an attacker could then keep everybody out by holding connections open.
+//! It replaces the oldest connection of the address that has the most.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+/// Limits of the unauthenticated connections to a port.
+#[derive(Clone, Copy, Debug)]
+pub struct NewcomerLimits {
+    /// Maximum number of connections from one address.
+    pub per_address: usize,
+    /// Maximum number of connections.
+    pub total: usize,
+    /// Time within which a connection must authenticate.
+    pub time: Duration,
+}
+
+/// Unauthenticated connections to a port.
+#[derive(Debug)]
+pub struct Newcomers {
+    limits: NewcomerLimits,
+    open: Mutex<Open>,
+}
+
+#[derive(Debug, Default)]
+struct Open {
+    last_number: u64,
+    total: usize,
+    by_address: HashMap<IpAddr, BTreeMap<u64, CancellationToken>>,
+}
+
+impl Open {
+    fn remove(&mut self, address: IpAddr, number: u64) -> Option<CancellationToken> {
+        let of_address = self.by_address.get_mut(&address)?;
+        let removed = of_address.remove(&number)?;
+        if of_address.is_empty() {
+            self.by_address.remove(&address);
+        }
+        self.total -= 1;
+        Some(removed)
+    }
+
+    /// Returns the connection that a new one from this address replaces, if a limit is reached.
+    fn replaced_by(&self, address: IpAddr, limits: NewcomerLimits) -> Option<(IpAddr, u64)> {
+        let (address, connections) = match self.by_address.get_key_value(&address) {
+            Some(own) if own.1.len() >= limits.per_address => own,
+            _ if self.total < limits.total => return None,
+            _ => self.by_address.iter().max_by_key(|(_, open)| (open.len(), Reverse(open.keys().next())))?,
+        };
+        Some((*address, *connections.keys().next()?))
+    }
+}
+
+/// One connection. It counts until it authenticates or is dropped.
+#[derive(Debug)]
+pub struct Newcomer {
+    all: Arc<Newcomers>,
+    address: IpAddr,
+    number: u64,
+    deadline: Instant,
+    replaced: CancellationToken,
+    is_authenticated: AtomicBool,
+}
+
+impl Newcomers {
+    /// Creates an empty set.
+    #[must_use]
+    pub fn new(limits: NewcomerLimits) -> Arc<Self> {
+        Arc::new(Self { limits, open: Mutex::default() })
+    }
+
+    /// Adds a connection. Its task must end when [`Newcomer::dismissed`] returns.
+    #[must_use]
+    pub fn admit(self: &Arc<Self>, address: IpAddr) -> Newcomer {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((address, number)) = open.replaced_by(address, self.limits)
+            && let Some(replaced) = open.remove(address, number)
+        {
+            replaced.cancel();
+        }
+        open.last_number += 1;
+        open.total += 1;
+        let (number, replaced) = (open.last_number, CancellationToken::new());
+        open.by_address.entry(address).or_default().insert(number, replaced.clone());
+        let (all, deadline) = (Arc::clone(self), Instant::now() + self.limits.time);
+        Newcomer { all, address, number, deadline, replaced, is_authenticated: AtomicBool::new(false) }
+    }
+}
+
+impl Newcomer {
+    /// Releases the connection from the limits.
+    pub fn authenticate(&self) {
+        if !self.is_authenticated.swap(true, Ordering::Relaxed) {
+            self.leave();
+        }
+    }
+
+    /// Returns whether the connection has authenticated.
+    #[must_use]
+    pub fn is_authenticated(&self) -> bool {
+        self.is_authenticated.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the time is over or a newer connection replaces this one. Never returns once it has authenticated.
+    pub async fn dismissed(&self) {
+        // Both causes have the same effect.
+        let _ = timeout_at(self.deadline, self.replaced.cancelled()).await;
+        if self.is_authenticated() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    fn leave(&self) {
+        self.all.open.lock().unwrap_or_else(PoisonError::into_inner).remove(self.address, self.number);
+    }
+}
+
+impl Drop for Newcomer {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_only_replaces_its_own_connections() {
+        let all = Newcomers::new(NewcomerLimits { per_address: 3, total: 5, time: Duration::from_secs(60) });
+        let from = |last: u8| all.admit([10, 0, 0, last].into());
+        let (honest, authenticated) = (from(1), from(2));
+        authenticated.authenticate();
+        let flood: Vec<Newcomer> = (0..100).map(|number| from(2 + number % 2)).collect();
+        assert!(!honest.replaced.is_cancelled() && !authenticated.replaced.is_cancelled());
+        assert_eq!(flood.iter().filter(|it| !it.replaced.is_cancelled()).count(), 4);
+        drop((honest, flood));
+        let flood: Vec<Newcomer> = (0..100).map(|_| from(2)).collect();
+        assert_eq!(flood.iter().position(|it| !it.replaced.is_cancelled()), Some(97));
+        drop(flood);
+        assert!(all.open.lock().unwrap().by_address.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_connection_must_authenticate_in_time() {
+        let all = Newcomers::new(NewcomerLimits { per_address: 3, total: 5, time: Duration::ZERO });
+        let (late, early) = (all.admit([10, 0, 0, 1].into()), all.admit([10, 0, 0, 1].into()));
+        early.authenticate();
+        tokio::select! {
+            biased;
+            () = early.dismissed() => panic!("an authenticated connection was dismissed"),
+            () = late.dismissed() => {}
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Budgets of callers that have not authenticated: the size of a body, and the CPU time of filters.
+
+use backend::acl_resolver::AclResolver;
+use backend::{Backend, authentication};
+use budget::Trust;
+use budget::limits::{REQUEST_BYTES_MAX, REQUEST_ITEMS_MAX};
+use model::Token;
+use server::request::RequestError;
+
+/// Part of a body that was read without checking the token.
+#[derive(Default)]
+pub(crate) struct Allowance {
+    bytes: usize,
+    items: usize,
+}
+
+impl Allowance {
+    /// Adds a chunk. Returns whether any caller can send this much. `length` is the announced size of the body.
+    pub(crate) fn admits(&mut self, chunk: &[u8], length: Option<u64>) -> bool {
+        self.bytes += chunk.len();
+        if length.unwrap_or(0).max(self.bytes as u64) > REQUEST_BYTES_MAX as u64 {
+            return false;
+        }
+        // Each element and field of JSON follows one of these characters.
+        self.items += chunk.iter().filter(|byte| matches!(byte, b',' | b'[' | b'{')).count();
+        self.items <= REQUEST_ITEMS_MAX
+    }
+}
+
+/// Checks that a caller can send a large request. `elsewhere` is the destination if it is another datacenter.
+pub(crate) async fn require_authentication(
+    resolver: &AclResolver,
+    backend: &Backend,
+    token: Token,
+    elsewhere: Option<&str>,
+) -> Result<(), RequestError> {
+    match resolver.caller(&token).await {
+        Ok(caller) if caller.is_authenticated() => Ok(()),
+        Ok(_) if elsewhere.is_none() => Err(authentication::too_large()),
+        // The token may be newer than the cache of this agent, or local to another datacenter.
+        Ok(_) | Err(_) => {
+            let request = authentication::request(elsewhere.unwrap_or_default().to_owned(), token);
+            authentication::check(&backend.call(request).await?)
+        }
+    }
+}
+
+/// Returns the standing of a caller.
+pub(crate) async fn trust(resolver: &AclResolver, token: &Token) -> Trust {
+    match resolver.caller(token).await {
+        Ok(caller) if caller.is_authenticated() => Trust::Authenticated,
+        Ok(_) | Err(_) => Trust::Unauthenticated,
+    }
+}

@@ -1,0 +1,291 @@
+//! Server side of a connection after its handshake: reads calls and passes them to a [`Handler`].
+//!
+//! The credentials are at the start of each call, and are checked before the rest is stored or decoded. A call without
+//! valid ones must be small, and its memory is charged to the caller's address until the response is written.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use budget::limits::REQUEST_BYTES_MAX;
+use budget::{Charge, MemoryBudget};
+use bytes::{Buf as _, Bytes, BytesMut};
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::AbortHandle;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::connection::{ReadError, read_frame, write_frames};
+use super::frame::{ConnectionKind, Frame, FrameError, HEADER_BYTES, Kind};
+use super::wire::{Reader, Wire};
+use super::{decoded_size, limits};
+
+/// Future response to a call.
+pub type Answer = Pin<Box<dyn Future<Output = Bytes> + Send>>;
+
+/// Result of asking other servers about credentials.
+pub enum Verdict {
+    /// The credentials are valid.
+    Authenticated,
+    /// The call is rejected with this response.
+    Denied(Bytes),
+    /// No server responded. The caller can try again.
+    Unknown,
+}
+
+/// Handler for calls: the RPC service of a server, or that for peered clusters.
+pub trait Handler: Send + Sync + 'static {
+    /// Returns whether only servers can call a method.
+    fn is_for_servers(&self, method: u8) -> bool;
+
+    /// Returns whether a server of this datacenter has this address.
+    fn has_server_at(&self, address: IpAddr) -> bool;
+
+    /// Returns whether this server knows that the credentials at the start of a call are valid.
+    fn is_authenticated(&self, head: &[u8]) -> bool;
+
+    /// Checks the credentials of a large call that this server does not know. They may be newer than its state.
+    fn confirm(&self, head: &[u8]) -> impl Future<Output = Verdict> + Send;
+
+    /// Handles a call. On Raft lanes, responses are first polled in the order in which the calls arrived.
+    fn handle(&self, connection_kind: ConnectionKind, method: u8, payload: Bytes) -> Answer;
+}
+
+/// Other end of a connection.
+pub struct Client {
+    /// Purpose of the connection.
+    pub kind: ConnectionKind,
+    /// True if it can call the methods of servers.
+    pub may_serve: bool,
+    /// Remote address.
+    pub peer: SocketAddr,
+    /// Memory for the unauthenticated calls to this port.
+    pub memory: Arc<MemoryBudget>,
+    /// Address whose share of the memory applies, if any.
+    pub charged: Option<IpAddr>,
+}
+
+/// Returns the memory budget for the unauthenticated calls to one port.
+#[must_use]
+pub fn memory_budget() -> Arc<MemoryBudget> {
+    MemoryBudget::new(limits::UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX, limits::UNAUTHENTICATED_BYTES_MAX)
+}
+
+/// Next step for a frame.
+enum Received {
+    /// Handle the frame. An unauthenticated call has a charge.
+    Admitted(Frame, Option<Charge>),
+    /// Send this response instead.
+    Rejected(Frame),
+}
+
+/// Reading side of a connection.
+struct Incoming<'a, H> {
+    reader: Reader,
+    buffer: BytesMut,
+    client: &'a Client,
+    handler: &'a H,
+}
+
+impl<H: Handler> Incoming<'_, H> {
+    /// Returns the next frame; `None` at the end of the connection.
+    async fn next(&mut self) -> Result<Option<Received>, ReadError> {
+        if self.client.kind.is_of_raft() {
+            return self.next_of_any_size().await;
+        }
+        match read_frame(&mut self.reader, &mut self.buffer, HEADER_BYTES + REQUEST_BYTES_MAX).await {
+            Ok(Some(frame)) => Ok(Some(self.admit(frame).await)),
+            Ok(None) => Ok(None),
+            Err(ReadError::Frame(FrameError::Length(length)))
+                if (HEADER_BYTES..=limits::FRAME_TO_SERVER_MAX).contains(&length)
+                    && self.client.kind == ConnectionKind::Requests =>
+            {
+                Box::pin(self.next_large(length)).await
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn next_of_any_size(&mut self) -> Result<Option<Received>, ReadError> {
+        let frame = read_frame(&mut self.reader, &mut self.buffer, limits::FRAME_TO_SERVER_MAX).await?;
+        Ok(frame.map(|frame| Received::Admitted(frame, None)))
+    }
+
+    fn is_authenticated(&self, head: &[u8]) -> bool {
+        self.client.kind == ConnectionKind::Requests && self.handler.is_authenticated(head)
+    }
+
+    /// Decides about a frame that is small enough for any caller.
+    async fn admit(&self, frame: Frame) -> Received {
+        if frame.kind != Kind::Call || self.is_authenticated(&frame.payload) {
+            return Received::Admitted(frame, None);
+        }
+        let Some(bytes) = decoded_size::of_call(&frame.payload) else {
+            return match Box::pin(self.rejection(frame.method, frame.call, &frame.payload)).await {
+                Some(response) => Received::Rejected(response),
+                None => Received::Admitted(frame, None),
+            };
+        };
+        let mut charge = self.client.memory.open(self.client.charged);
+        if !charge.add(bytes) {
+            return Received::Rejected(refusal(frame.method, frame.call));
+        }
+        // The payload would otherwise keep the whole read buffer, which is not charged.
+        Received::Admitted(Frame { payload: Bytes::copy_from_slice(&frame.payload), ..frame }, Some(charge))
+    }
+
+    /// Returns the response to a large call whose credentials this server does not know; `None` if they are valid.
+    async fn rejection(&self, method: u8, call: u64, head: &[u8]) -> Option<Frame> {
+        if self.client.kind != ConnectionKind::Requests {
+            return Some(refusal(method, call));
+        }
+        match timeout(limits::CONFIRM_TIMEOUT, self.handler.confirm(head)).await {
+            Ok(Verdict::Authenticated) => None,
+            Ok(Verdict::Denied(payload)) => Some(Frame { kind: Kind::Reply, method, call, payload }),
+            Ok(Verdict::Unknown) | Err(_) => Some(refusal(method, call)),
+        }
+    }
+
+    /// Reads a large frame if it has valid credentials, and skips it otherwise. The connection stays open, because a
+    /// client agent shares it between many callers.
+    async fn next_large(&mut self, length: usize) -> Result<Option<Received>, ReadError> {
+        while self.buffer.len() < 4 + HEADER_BYTES + limits::HEAD_BYTES {
+            self.buffer.reserve(limits::HEAD_BYTES);
+            let read = timeout(limits::FRAME_TIMEOUT, self.reader.read_buf(&mut self.buffer)).await;
+            if read.map_err(|_| ReadError::Slow)?? == 0 {
+                return Err(ReadError::Cut);
+            }
+        }
+        // The length and the kind precede the method.
+        let mut head = &self.buffer[5..];
+        let (method, call) = (head.get_u8(), head.get_u64_le());
+        let rejection = if self.is_authenticated(head) { None } else { self.rejection(method, call, head).await };
+        let Some(response) = rejection else { return self.next_of_any_size().await };
+        let buffered = self.buffer.len().min(4 + length);
+        self.buffer.advance(buffered);
+        let rest = (4 + length - buffered) as u64;
+        let skip = async { tokio::io::copy(&mut (&mut self.reader).take(rest), &mut tokio::io::sink()).await };
+        let skipped: io::Result<u64> = timeout(limits::FRAME_TIMEOUT, skip).await.map_err(|_| ReadError::Slow)?;
+        if skipped? < rest { Err(ReadError::Cut) } else { Ok(Some(Received::Rejected(response))) }
+    }
+}
+
+fn refusal(method: u8, call: u64) -> Frame {
+    Frame { kind: Kind::Refused, method, call, payload: Bytes::new() }
+}
+
+/// Response that keeps the charge of its call until it is written.
+struct ChargedResponse(Bytes, #[expect(dead_code, reason = "held for its drop")] Charge);
+
+impl AsRef<[u8]> for ChargedResponse {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// Returns the frame for a response. The memory of a large one is charged too; the caller repeats the call if that fails.
+fn reply(method: u8, call: u64, payload: Bytes, charge: Option<Charge>) -> Frame {
+    let Some(mut charge) = charge else { return Frame { kind: Kind::Reply, method, call, payload } };
+    if payload.len() > limits::FREE_RESPONSE_BYTES && !charge.add(payload.len()) {
+        return refusal(method, call);
+    }
+    Frame { kind: Kind::Reply, method, call, payload: Bytes::from_owner(ChargedResponse(payload, charge)) }
+}
+
+/// Calls in flight on one connection. Dropping it cancels them, because nobody can receive their responses. Blocking
+/// queries would otherwise run until they time out.
+struct Running {
+    tasks: Arc<Mutex<HashMap<u64, AbortHandle>>>,
+    permits: Arc<Semaphore>,
+    replies: mpsc::Sender<Frame>,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        tasks.values().for_each(AbortHandle::abort);
+    }
+}
+
+impl Running {
+    /// Sends a frame. The queue is only closed if the connection is closing, which the read loop detects as well.
+    async fn send(&self, frame: Frame) {
+        let _ = self.replies.send(frame).await;
+    }
+
+    fn cancel(&self, call: u64) {
+        let task = self.tasks.lock().unwrap_or_else(PoisonError::into_inner).remove(&call);
+        task.inspect(AbortHandle::abort);
+    }
+
+    async fn begin<H: Handler>(&self, handler: &H, kind: ConnectionKind, frame: Frame, charge: Option<Charge>) {
+        let Frame { method, call, payload, .. } = frame;
+        let Ok(permit) = self.permits.clone().try_acquire_owned() else {
+            return self.send(refusal(method, call)).await;
+        };
+        let mut response = handler.handle(kind, method, payload);
+        if kind.is_of_raft()
+            && let std::task::Poll::Ready(payload) = futures::poll!(&mut response)
+        {
+            return self.send(reply(method, call, payload, charge)).await;
+        }
+        let (replies, on_list) = (self.replies.clone(), self.tasks.clone());
+        // The lock is held until the task is in the list. Otherwise a short task could try to remove itself before it is
+        // added.
+        let mut list = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let task = tokio::spawn(async move {
+            let _permit = permit;
+            let frame = reply(method, call, response.await, charge);
+            on_list.lock().unwrap_or_else(PoisonError::into_inner).remove(&call);
+            let _ = replies.send(frame).await;
+        });
+        // A call that reuses a number would hide the earlier one from the cancellation.
+        let replaced = list.insert(call, task.abort_handle());
+        drop(list);
+        replaced.inspect(AbortHandle::abort);
+    }
+}
+
+/// Handles the calls of a connection until it closes. Dropping the future closes it.
+pub async fn serve_calls<H: Handler>(wire: Wire, client: &Client, handler: &H, closed: &CancellationToken) {
+    let Wire { reader, writer } = wire;
+    let (replies, queue) = mpsc::channel(limits::WRITE_QUEUE_FRAMES);
+    let (closed, peer) = (closed.child_token(), client.peer);
+    let _close = closed.clone().drop_guard();
+    tokio::spawn(write_frames(writer, queue, closed.clone()));
+    let permits = Arc::new(Semaphore::new(limits::CALLS_PER_CONNECTION_MAX));
+    let running = Running { tasks: Arc::default(), permits, replies };
+    let mut incoming = Incoming { reader, buffer: BytesMut::new(), client, handler };
+    loop {
+        // One read can bring thousands of frames.
+        tokio::task::consume_budget().await;
+        let received = tokio::select! {
+            received = incoming.next() => received,
+            () = closed.cancelled() => return,
+        };
+        match received {
+            Ok(Some(Received::Rejected(response))) => running.send(response).await,
+            Ok(Some(Received::Admitted(frame, charge))) => match frame.kind {
+                Kind::Call if !client.may_serve && handler.is_for_servers(frame.method) => {
+                    let method = frame.method;
+                    tracing::warn!(%peer, method, "closed a server RPC connection: the method needs a server certificate");
+                    return;
+                }
+                Kind::Call => running.begin(handler, client.kind, frame, charge).await,
+                Kind::Cancel => running.cancel(frame.call),
+                Kind::Reply | Kind::Refused => {
+                    tracing::info!(%peer, "closed a server RPC connection: unexpected frame from the client");
+                    return;
+                }
+            },
+            Ok(None) => return,
+            Err(error) => {
+                tracing::info!(%peer, %error, "closed a server RPC connection");
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Memory that a payload needs once it is decoded, estimated without decoding it.
+
+use std::fmt;
+
+use budget::limits::REQUEST_ITEMS_MAX;
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+
+use crate::limits::{CALL_BYTES, CONTENT_COPIES, ELEMENT_BYTES, FIELD_BYTES, NESTING_MAX};
+
+/// Returns the bytes to charge for a call; `None` if it has too many items for an unauthenticated caller.
+pub(crate) fn of_call(payload: &[u8]) -> Option<usize> {
+    let mut items = Items::default();
+    let mut deserializer = rmp_serde::Deserializer::from_read_ref(payload);
+    deserializer.set_max_depth(NESTING_MAX);
+    if (&mut items).deserialize(&mut deserializer).is_err() {
+        // The decoder may get further, and each byte can be an item.
+        items = Items { count: payload.len(), bytes: payload.len() * ELEMENT_BYTES };
+    }
+    (items.count <= REQUEST_ITEMS_MAX).then_some(CALL_BYTES + payload.len() * CONTENT_COPIES + items.bytes)
+}
+
+#[derive(Default)]
+struct Items {
+    count: usize,
+    bytes: usize,
+}
+
+impl Items {
+    fn add<E: Error>(&mut self, bytes: usize) -> Result<(), E> {
+        self.count += 1;
+        self.bytes += bytes;
+        if self.count > REQUEST_ITEMS_MAX { Err(E::custom("too many items")) } else { Ok(()) }
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for &mut Items {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+macro_rules! scalars {
+    ($($method:ident($($kind:ty)?)),*) => {
+        $(fn $method<E: Error>(self $(, _: $kind)?) -> Result<(), E> {
+            Ok(())
+        })*
+    };
+}
+
+impl<'de> Visitor<'de> for &mut Items {
+    type Value = ();
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("any value")
+    }
+
+    scalars!(visit_bool(bool), visit_i64(i64), visit_u64(u64), visit_f64(f64));
+    scalars!(visit_str(&str), visit_bytes(&[u8]), visit_unit(), visit_none());
+
+    /// Skips an extension type, as the decoder does in an unknown field.
+    fn visit_newtype_struct<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        deserializer.deserialize_any(self)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<(), A::Error> {
+        while elements.next_element_seed(&mut *self)?.is_some() {
+            self.add(ELEMENT_BYTES)?;
+        }
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
+        while fields.next_key_seed(&mut *self)?.is_some() {
+            fields.next_value_seed(&mut *self)?;
+            self.add(FIELD_BYTES)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_value_hides_the_items_after_it() {
+        let many = [&[0xdc, 0x10, 0][..], &[0x80; 0x1000]].concat();
+        let values: [&[u8]; 8] = [
+            &[0xc0],
+            &[0xc3],
+            &[0xff],
+            &[0xca, 0, 0, 0, 0],
+            &[0xa1, 0xff],
+            &[0xc4, 1, 0],
+            &[0xd4, 1, 0],
+            &[0x81, 1, 2],
+        ];
+        for value in values {
+            assert_eq!(of_call(&[&[0x92], value, &many].concat()), None, "{value:?}");
+            assert!(of_call(&[&[0x92], value, &[0x80]].concat()).is_some_and(|bytes| bytes > 2 * ELEMENT_BYTES));
+        }
+    }
+}

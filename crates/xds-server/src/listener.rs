@@ -1,0 +1,205 @@
+//! Connections of proxies. Until a stream shows a valid token, its connection has small limits, and no request is read.
+
+use std::io;
+use std::net::TcpListener as StdListener;
+use std::sync::Arc;
+
+use acl::{Level, Resource};
+use budget::limits::GRPC_NEWCOMERS;
+use budget::{Newcomer, Newcomers};
+use bytes::Bytes;
+use h2::server::SendResponse;
+use http::{HeaderMap, Request};
+use model::Token;
+use rpc::tls::AgentTls;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use xds::limits::{
+    CONNECTIONS_MAX, HEADER_BYTES_MAX, IDLE_TIMEOUT, RETRY_FIRST, STREAMS_MAX, STREAMS_PER_CONNECTION_MAX,
+    UNAUTHENTICATED_STREAMS_MAX,
+};
+
+use crate::grpc::{self, Code, Requests, Status};
+use crate::{Shared, refusal, stream};
+
+/// The only method.
+const DELTA: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
+/// Its older variant.
+const STATE_OF_THE_WORLD: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources";
+
+/// Sources of the connections of proxies.
+pub struct Listeners<S> {
+    /// Sockets without TLS.
+    pub sockets: Vec<StdListener>,
+    /// Sockets with TLS.
+    pub tls_sockets: Vec<StdListener>,
+    /// Certificates for `tls_sockets`.
+    pub tls: Arc<AgentTls>,
+    /// Connections from another listener, whose TLS handshake is complete, with their remote addresses.
+    pub accepted: mpsc::Receiver<(S, std::net::IpAddr)>,
+}
+
+/// State that all connections share.
+struct Port {
+    shared: Arc<Shared>,
+    newcomers: Arc<Newcomers>,
+    connections: Semaphore,
+    streams: Semaphore,
+    stop: CancellationToken,
+}
+
+/// Serves proxies until `stop` is cancelled.
+///
+/// # Errors
+/// Fails when a socket cannot be used.
+pub async fn serve<S>(shared: Arc<Shared>, listeners: Listeners<S>, stop: CancellationToken) -> io::Result<()>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let Listeners { sockets, tls_sockets, tls, mut accepted } = listeners;
+    let (connections, streams) = (Semaphore::new(CONNECTIONS_MAX), Semaphore::new(STREAMS_MAX));
+    let port = Arc::new(Port { shared, newcomers: Newcomers::new(GRPC_NEWCOMERS), connections, streams, stop });
+    let tls_sockets = tls_sockets.into_iter().map(|socket| (socket, Some(Arc::clone(&tls))));
+    for (socket, tls) in sockets.into_iter().map(|socket| (socket, None)).chain(tls_sockets) {
+        tokio::spawn(accept(TcpListener::from_std(socket)?, tls, Arc::clone(&port)));
+    }
+    while let Some(Some((stream, address))) = port.stop.run_until_cancelled(accepted.recv()).await {
+        spawn_connection(Box::new(stream), port.newcomers.admit(address), Arc::clone(&port));
+    }
+    port.stop.cancelled().await;
+    Ok(())
+}
+
+async fn accept(socket: TcpListener, tls: Option<Arc<AgentTls>>, port: Arc<Port>) {
+    while let Some(accepted) = port.stop.run_until_cancelled(socket.accept()).await {
+        let (stream, peer) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                // Out of file descriptors, most likely: without a pause this loop would spin.
+                tracing::warn!(target: "agent::xds", %error, "cannot accept a connection of a proxy");
+                sleep(RETRY_FIRST).await;
+                continue;
+            }
+        };
+        // Options of a socket that is closed already do not matter.
+        let _ = rpc::connection::tune(&stream);
+        let (newcomer, port) = (port.newcomers.admit(peer.ip()), Arc::clone(&port));
+        let Some(tls) = tls.clone() else {
+            spawn_connection(Box::new(stream), newcomer, port);
+            continue;
+        };
+        // The handshake has a separate task, so that its memory is released afterwards.
+        tokio::spawn(async move {
+            let handshake = tokio::select! {
+                handshake = tls.accept_grpc(stream) => handshake,
+                () = newcomer.dismissed() => return,
+                () = port.stop.cancelled() => return,
+            };
+            match handshake {
+                Ok(stream) => spawn_connection(Box::new(stream), newcomer, port),
+                Err(cause) => tracing::info!(target: "agent::xds", %peer, cause, "the TLS handshake of a proxy failed"),
+            }
+        });
+    }
+}
+
+/// A connection with or without TLS. As a trait object, it lets both share one copy of the HTTP/2 code.
+trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for S {}
+
+/// Serves a connection in a new task, until it ends or the agent stops.
+fn spawn_connection(stream: Box<dyn Transport>, newcomer: Newcomer, port: Arc<Port>) {
+    tokio::spawn(async move {
+        let Ok(_permit) = port.connections.try_acquire() else { return };
+        let newcomer = Arc::new(newcomer);
+        // `run_until_cancelled` would store the large future twice.
+        tokio::select! {
+            () = serve_connection(stream, &newcomer, &port) => {}
+            () = newcomer.dismissed() => {}
+            () = port.stop.cancelled() => {}
+        }
+    });
+}
+
+/// Serves the streams of a connection until it ends.
+async fn serve_connection(stream: Box<dyn Transport>, newcomer: &Arc<Newcomer>, port: &Arc<Port>) {
+    let mut builder = h2::server::Builder::new();
+    builder.max_concurrent_streams(STREAMS_PER_CONNECTION_MAX).max_header_list_size(HEADER_BYTES_MAX);
+    // Anything but HTTP/2 ends here.
+    let Ok(mut connection) = builder.handshake(stream).await else { return };
+    let (mut streams, mut started) = (JoinSet::new(), 0);
+    loop {
+        tokio::select! {
+            accepted = connection.accept() => {
+                let Some(Ok((request, respond))) = accepted else { return };
+                started += 1;
+                if started > UNAUTHENTICATED_STREAMS_MAX && !newcomer.is_authenticated() {
+                    return;
+                }
+                streams.spawn(serve_stream(request, respond, Arc::clone(newcomer), Arc::clone(port)));
+            }
+            // A refused proxy retries on the same connection, and ended tasks hold their memory until they are joined.
+            Some(_) = streams.join_next() => {}
+            () = sleep(IDLE_TIMEOUT), if streams.is_empty() => return,
+        }
+    }
+}
+
+/// Checks a call by its headers. Returns its token.
+async fn authenticate(shared: &Shared, path: &str, headers: &HeaderMap) -> Result<Token, Status> {
+    match path {
+        DELTA => {}
+        STATE_OF_THE_WORLD => {
+            let text = "only incremental discovery is supported: set api_type to DELTA_GRPC";
+            return Err(Status::new(Code::Unimplemented, text));
+        }
+        _ => return Err(Status::new(Code::Unimplemented, "unknown method")),
+    }
+    let token = token(headers).unwrap_or_else(|| shared.acl_resolver.tokens().default_token());
+    let caller = shared.acl_resolver.caller(&token).await.map_err(refusal)?;
+    if !caller.allows_some(Resource::Service, Level::Write) {
+        return Err(refusal(caller.lacks(Resource::Service, "", Level::Write)));
+    }
+    Ok(token)
+}
+
+/// Serves one call.
+fn serve_stream(
+    request: Request<h2::RecvStream>,
+    respond: SendResponse<Bytes>,
+    newcomer: Arc<Newcomer>,
+    port: Arc<Port>,
+) -> impl Future<Output = ()> {
+    let (head, body) = request.into_parts();
+    let shared = Arc::clone(&port.shared);
+    // Boxed, so that the stream does not keep the headers.
+    let authenticated = Box::pin(async move { authenticate(&shared, head.uri.path(), &head.headers).await });
+    async move {
+        let token = match authenticated.await {
+            Ok(token) => token,
+            Err(status) => {
+                tracing::info!(target: "agent::xds", cause = status.message, "refused the stream of a proxy");
+                return grpc::refuse(respond, &status);
+            }
+        };
+        newcomer.authenticate();
+        let Ok(_permit) = port.streams.try_acquire() else {
+            let text = format!("this agent already serves {STREAMS_MAX} proxies");
+            return grpc::refuse(respond, &Status::new(Code::ResourceExhausted, text));
+        };
+        let Some(responses) = grpc::accept(respond) else { return };
+        stream::serve(&port.shared, token, Requests::new(body), responses).await;
+    }
+}
+
+/// Returns the token of a call; `None` if it has none.
+fn token(headers: &HeaderMap) -> Option<Token> {
+    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    let bearer = || text("authorization")?.strip_prefix("Bearer ");
+    text("x-consul-token").filter(|token| !token.is_empty()).or_else(bearer).map(Token::new)
+}

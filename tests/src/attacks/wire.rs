@@ -1,0 +1,128 @@
+//! Bytes of the agent's protocols, written without the agent's code.
+
+use std::io::{self, Read};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use serde_json::{Value, json};
+use socket2::{Domain, Socket, Type};
+
+use crate::pki::TestCa;
+
+/// Kind of the RPC connections of client agents.
+pub const REQUESTS: u8 = 0;
+/// Kind of the RPC connections for Raft's heartbeats.
+pub const HEARTBEATS: u8 = 2;
+/// Kind of the frames that reject a call because of a limit.
+pub const REFUSED: u8 = 3;
+/// Protocol of peers (ALPN).
+pub const PEERING: &[u8] = b"concord-peering/1";
+
+/// Connects from a given address.
+///
+/// # Errors
+/// Fails when there is no connection in time.
+pub fn connect_from(from: Ipv4Addr, to: SocketAddr, limit: Duration) -> io::Result<TcpStream> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.bind(&SocketAddr::from((from, 0)).into())?;
+    socket.connect_timeout(&to.into(), limit)?;
+    socket.set_read_timeout(Some(limit))?;
+    Ok(socket.into())
+}
+
+/// Returns the handshake of an RPC connection.
+#[must_use]
+pub fn greeting(kind: u8) -> Vec<u8> {
+    [&[0xC0, 1, kind, 0][..], &[0; 16]].concat()
+}
+
+/// Encodes an RPC request.
+///
+/// # Panics
+/// Never panics, because MessagePack can represent all JSON.
+#[must_use]
+pub fn request(token: &str, action: &Value) -> Vec<u8> {
+    rmp_serde::to_vec(&json!({"datacenter": "", "token": token, "action": action})).expect("JSON fits")
+}
+
+/// Returns the frame of a call.
+#[must_use]
+pub fn call(number: u64, payload: &[u8]) -> Vec<u8> {
+    [&(payload.len() as u32 + 10).to_le_bytes()[..], &[0, 1], &number.to_le_bytes(), payload].concat()
+}
+
+/// Reads a frame. Returns its kind and its payload as text.
+///
+/// # Errors
+/// Fails when the connection ends first.
+pub fn response(stream: &mut impl Read) -> io::Result<(u8, String)> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    let mut frame = vec![0; u32::from_le_bytes(length) as usize];
+    stream.read_exact(&mut frame)?;
+    Ok((frame[0], String::from_utf8_lossy(&frame[10..]).into_owned()))
+}
+
+/// Returns the start of an HTTP/2 connection with discovery streams that send no request.
+#[must_use]
+pub fn grpc_streams(count: u32) -> Vec<u8> {
+    let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
+        [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+    };
+    let path = b"/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
+    // POST, http, the authority "a" and the path.
+    let headers = [&[0x83, 0x86, 0x01, 1, b'a', 0x04, path.len() as u8][..], path].concat();
+    let mut bytes = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[])].concat();
+    bytes.extend((0..count).flat_map(|number| frame(1, 4, 2 * number + 1, &headers)));
+    bytes
+}
+
+/// TLS client for port 8503 of a server in `dc1`.
+pub struct Tls {
+    roots: Arc<RootCertStore>,
+    name: ServerName<'static>,
+}
+
+impl Tls {
+    /// Creates a client from the response of `/v1/connect/ca/roots`.
+    ///
+    /// # Errors
+    /// Fails when it has no root.
+    pub fn trusting(response: &Value) -> Result<Self, String> {
+        let pem = response["Roots"][0]["RootCert"].as_str().ok_or_else(|| response.to_string())?;
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(CertificateDer::from_pem_slice(pem.as_bytes()));
+        let name = format!("server.dc1.peering.{}", response["TrustDomain"].as_str().unwrap_or_default());
+        Ok(Self { roots: Arc::new(roots), name: name.try_into().map_err(|_| response.to_string())? })
+    }
+
+    /// Starts TLS on a connection, optionally with a client certificate that a CA has issued under this name.
+    ///
+    /// # Panics
+    /// Panics when the certificate cannot be read.
+    #[must_use]
+    pub fn wrap(
+        &self,
+        stream: TcpStream,
+        protocols: &[&[u8]],
+        identity: Option<(&TestCa, &str)>,
+    ) -> StreamOwned<ClientConnection, TcpStream> {
+        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let builder = builder.with_safe_default_protocol_versions().expect("the default versions");
+        let builder = builder.with_root_certificates(Arc::clone(&self.roots));
+        let mut config = match identity {
+            None => builder.with_no_client_auth(),
+            Some((authority, name)) => {
+                let certificate = CertificateDer::from_pem_file(authority.path(&format!("{name}.pem")));
+                let key = PrivateKeyDer::from_pem_file(authority.path(&format!("{name}.key"))).expect("a key");
+                builder.with_client_auth_cert(vec![certificate.expect("a certificate")], key).expect("a pair")
+            }
+        };
+        config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
+        StreamOwned::new(ClientConnection::new(Arc::new(config), self.name.clone()).expect("a client"), stream)
+    }
+}
