@@ -1,6 +1,7 @@
 //! Development commands of the project: `cargo xtask COMMAND`. They start other programs and edit files; this crate
 //! contains no product code.
 
+mod attacks;
 mod bench;
 mod clients;
 mod conda;
@@ -61,6 +62,7 @@ Generated files:
   sbom              Write a software bill of materials (CycloneDX) into target/sbom
 
 Long tests and measurements:
+  attacks           Measure what callers without credentials can cause on each port, or on --ports=N,N
   bench             Compare performance with Consul, etcd and Unbound; see --help
   compare [mesh]    Compare server failures on Kubernetes with Consul, or the node proxies with Envoy
   faults            Test Concord and Consul with network and disk faults; see --help
@@ -91,6 +93,7 @@ fn main() -> ExitCode {
         "faults" => faults::run_command(&rest),
         "fuzz" => fuzz::run_command(&rest),
         "mutants" => mutants::run_command(&rest),
+        "attacks" => attacks::run_command(&rest),
         "soak" => soak::run_command(&rest),
         "simulate" => simulate::run_command(&rest),
         "instructions" => instructions::run_command(&rest),

@@ -1,0 +1,205 @@
+//! Tests of the budgets for callers without credentials. `cargo xtask attacks` measures them under load.
+
+use std::io::{ErrorKind, Read, Write as _};
+use std::net::{IpAddr, Ipv4Addr, TcpStream};
+use std::time::Duration;
+
+use serde_json::json;
+use tests::attacks::wire::{self, HEARTBEATS, PEERING, REFUSED, REQUESTS};
+use tests::attacks::{HARDENED, ROOT, Target, blocking_query, empty_registrations, filter_path};
+use tests::pki::TestCa;
+use tests::usage::peak_memory_mb;
+use tests::{Agent, Program, eventually};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const ATTACKER: Ipv4Addr = Ipv4Addr::new(127, 79, 2, 1);
+const NEEDS_TOKEN: &str = "a request of this size needs an ACL token";
+
+fn server(arguments: &[&str]) -> Agent {
+    let agent = Agent::server(&Program::ours(), &[&[HARDENED, "-node=n1"], arguments].concat());
+    put(&agent, "ready", b"1");
+    agent
+}
+
+fn client(server: &Agent, name: &str) -> Agent {
+    Agent::start(&Program::ours(), &[HARDENED, &format!("-node={name}"), &format!("-retry-join={}", server.address())])
+}
+
+/// Writes a key with the management token.
+fn put(agent: &Agent, key: &str, value: &[u8]) {
+    eventually("a write", TIMEOUT, || {
+        let response = agent.request("PUT", &format!("/v1/kv/{key}?token={ROOT}"), value)?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
+    });
+}
+
+fn connect(from: Ipv4Addr, agent: &Agent, port: u16) -> TcpStream {
+    wire::connect_from(from, agent.address().port(port), TIMEOUT).expect("a connection")
+}
+
+/// Opens an RPC connection; `None` if the server refuses it.
+fn rpc(from: Ipv4Addr, agent: &Agent, kind: u8) -> Option<TcpStream> {
+    let (mut stream, mut response) = (connect(from, agent, 8300), [0; 4]);
+    stream.write_all(&wire::greeting(kind)).and_then(|()| stream.read_exact(&mut response)).ok()?;
+    (response[1] == 0).then_some(stream)
+}
+
+fn call(stream: &mut (impl Read + std::io::Write), payload: &[u8]) -> String {
+    stream.write_all(&wire::call(0, payload)).expect("the server reads");
+    wire::response(stream).expect("a response").1
+}
+
+/// Reads until the agent closes the connection.
+fn rest(stream: &mut impl Read) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let ended = stream.read_to_end(&mut bytes);
+    assert!(!ended.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "the connection stays open");
+    bytes
+}
+
+#[test]
+fn expensive_filters_are_refused_and_others_work() {
+    let agent = server(&[]);
+    for path in [filter_path(20), filter_path(20).replace("catalog/nodes?filter=Node", "agent/members?filter=Name")] {
+        let response = agent.request("GET", &path, b"").expect("a response");
+        assert!(response.text().contains("expression is too large"), "{}", response.text());
+    }
+    let path = format!("/v1/catalog/nodes?token={ROOT}&filter=Node+matches+%22(%3Fi)^N[12]%22");
+    let index = eventually("the node", TIMEOUT, || {
+        let response = agent.request("GET", &path, b"")?;
+        if response.text().contains("n1") { Ok(response.index()) } else { Err(response.text()) }
+    });
+    agent.put(&format!("/v1/catalog/register?token={ROOT}"), r#"{"Node": "other", "Address": "10.0.0.1"}"#);
+    let changed = agent.request("GET", &format!("{path}&index={index}"), b"").expect("a response").text();
+    assert!(changed.contains("n1") && !changed.contains("other"), "{changed}");
+}
+
+#[test]
+fn large_bodies_need_a_token() {
+    let server = server(&[]);
+    let client = client(&server, "c1");
+    put(&client, "large", &vec![b','; 500_000]);
+    let items = format!(r#"{{"Node":"a","Address":"a","Checks":[{}{{}}]}}"#, "{},".repeat(5000));
+    for agent in [&server, &client] {
+        for body in [items.clone(), " ".repeat(100_000)] {
+            for (query, text) in [("", NEEDS_TOKEN), ("?dc=dc1", NEEDS_TOKEN), ("?token=wrong", "ACL not found")] {
+                let response = agent.request("PUT", &format!("/v1/catalog/register{query}"), body.as_bytes());
+                let response = response.expect("a response");
+                assert!(response.status == 403 && response.text().contains(text), "{}", response.text());
+            }
+        }
+    }
+}
+
+#[test]
+fn large_calls_without_a_token_are_neither_stored_nor_decoded() {
+    let agent = server(&[]);
+    let mut peer = Target::of(&agent).tls.wrap(connect(ATTACKER, &agent, 8503), &[PEERING], None);
+    let mut stream = rpc(ATTACKER, &agent, REQUESTS).expect("a connection");
+    let before = peak_memory_mb(agent.pid());
+    for count in [60_000, 120_000] {
+        for (token, text) in [("", NEEDS_TOKEN), ("wrong", "ACL not found")] {
+            let response = call(&mut stream, &empty_registrations(token, count));
+            assert!(response.contains(text), "{response}");
+        }
+    }
+    assert!(call(&mut stream, &vec![0; 31 << 20]).contains(NEEDS_TOKEN));
+    assert!(call(&mut peer, &vec![0; 31 << 20]).contains("invalid message"));
+    let grown = peak_memory_mb(agent.pid()) - before;
+    assert!(grown < 25, "{grown} MB");
+    let leader = call(&mut stream, &wire::request("", &json!({"Cluster": "Leader"})));
+    assert!(leader.contains(":8300"), "the connection still serves others: {leader}");
+}
+
+#[test]
+fn waiting_calls_without_a_token_have_a_budget_for_each_address() {
+    let agent = server(&[]);
+    let mut stream = rpc(ATTACKER, &agent, REQUESTS).expect("a connection");
+    let query = blocking_query("", &"a".repeat(60_000));
+    (1..=120).for_each(|number| stream.write_all(&wire::call(number, &query)).expect("the server reads"));
+    let ask = |token| wire::request(token, &json!({"Cluster": "Leader"}));
+    stream.write_all(&wire::call(0, &ask(""))).expect("the server reads");
+    assert_eq!(wire::response(&mut stream).expect("a response").0, REFUSED);
+    assert!(call(&mut rpc(ATTACKER, &agent, REQUESTS).expect("a connection"), &ask(ROOT)).contains(":8300"));
+    let mut other = rpc(Ipv4Addr::new(127, 79, 2, 2), &agent, REQUESTS).expect("a connection");
+    assert!(call(&mut other, &ask("")).contains(":8300"));
+}
+
+#[test]
+fn caches_do_not_keep_large_keys() {
+    let agent = server(&[]);
+    let before = peak_memory_mb(agent.pid());
+    for number in 0..400 {
+        let path = format!("/v1/health/service/{number}{}?cached", "a".repeat(60_000));
+        assert_eq!(agent.request("GET", &path, b"").expect("a response").status, 200);
+    }
+    let grown = peak_memory_mb(agent.pid()) - before;
+    assert!(grown < 20, "{grown} MB");
+}
+
+#[test]
+fn grpc_connections_without_a_token_are_limited() {
+    let agent = server(&[]);
+    let mut stream = connect(ATTACKER, &agent, 8502);
+    // The agent may close the connection before it has read everything.
+    let _ = stream.write_all(&wire::grpc_streams(500));
+    rest(&mut stream);
+    let tls = Target::of(&agent).tls;
+    let mut open = Vec::new();
+    for _ in 0..130 {
+        let mut stream = tls.wrap(connect(ATTACKER, &agent, 8503), &[PEERING], None);
+        stream.write_all(&wire::call(0, &[])).expect("a handshake");
+        open.push(stream);
+    }
+    rest(&mut open[0]);
+}
+
+#[test]
+fn verify_incoming_applies_to_grpc_on_servers() {
+    let (authority, other) = (TestCa::new("ours"), TestCa::new("other"));
+    authority.issue("server", &["localhost"], 2090);
+    authority.issue("proxy", &["proxy"], 2090);
+    other.issue("proxy", &["proxy"], 2090);
+    let agent = server(&[&format!("-hcl=tls {{ grpc {{ {} verify_incoming = true }} }}", authority.config("server"))]);
+    let tls = Target::of(&agent).tls;
+    let speaks_http2 = |protocols: &[&[u8]], identity| {
+        let (mut stream, mut settings) = (tls.wrap(connect(ATTACKER, &agent, 8503), protocols, identity), [0; 9]);
+        let exchanged = stream.write_all(&wire::grpc_streams(0)).and_then(|()| stream.read_exact(&mut settings));
+        exchanged.is_ok() && settings[3] == 4
+    };
+    assert!(speaks_http2(&[b"h2"], Some((&authority, "proxy"))));
+    assert!(!speaks_http2(&[b"h2"], None) && !speaks_http2(&[b"h2"], Some((&other, "proxy"))));
+    assert!(!speaks_http2(&[b"h2", PEERING], None) && !speaks_http2(&[], None));
+    let mut peer = tls.wrap(connect(ATTACKER, &agent, 8503), &[PEERING], None);
+    assert!(call(&mut peer, &[]).contains("invalid message"), "peers need no certificate");
+}
+
+#[test]
+fn client_agents_cannot_use_up_the_connections_of_servers() {
+    let agent = server(&["-hcl=limits { rpc_max_conns_per_client = 2 }"]);
+    let IpAddr::V4(shared) = agent.address().ip() else { panic!("loopback addresses are IPv4") };
+    for (from, is_of_server) in [(shared, true), (ATTACKER, false)] {
+        let _clients: Vec<_> = (0..2)
+            .map(|_| eventually("a connection", TIMEOUT, || rpc(from, &agent, REQUESTS).ok_or_else(String::new)))
+            .collect();
+        let _idle: Vec<_> = (0..50).map(|_| connect(from, &agent, 8300)).collect();
+        assert!(rpc(from, &agent, REQUESTS).is_none());
+        assert_eq!(rpc(from, &agent, HEARTBEATS).is_some(), is_of_server);
+    }
+}
+
+#[test]
+fn agents_dial_from_their_bind_address() {
+    let server = server(&["-hcl=limits { rpc_max_conns_per_client = 1 }"]);
+    let clients = [client(&server, "c1"), client(&server, "c2")];
+    clients.iter().for_each(|client| put(client, "a", b"1"));
+}
+
+#[test]
+fn unencrypted_gossip_is_refused_at_its_first_byte() {
+    let agent = server(&[]);
+    let mut stream = connect(ATTACKER, &agent, 8301);
+    // The type of a compressed frame.
+    stream.write_all(&[9]).expect("the agent reads");
+    assert!(!rest(&mut stream).is_empty(), "the agent waited for the frame");
+}

@@ -1,0 +1,82 @@
+//! Tests that secrets only reach those who may read them: file modes, logs and the agent's own endpoints.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tests::attacks::{HARDENED, ROOT};
+use tests::{Agent, Program, eventually, text_of};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn server(arguments: &[&str]) -> Agent {
+    let agent = Agent::server(&Program::ours(), &[&[HARDENED], arguments].concat());
+    eventually("a registration", TIMEOUT, || {
+        let service = br#"{"Name": "web", "Check": {"TTL": "1h"}}"#;
+        let response = agent.request("PUT", &format!("/v1/agent/service/register?token={ROOT}"), service)?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
+    });
+    agent
+}
+
+/// Returns a path and everything below it, without links.
+fn tree(path: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(path).into_iter().flatten().flatten().filter(|entry| !entry.path().is_symlink());
+    std::iter::once(path.to_owned()).chain(entries.flat_map(|entry| tree(&entry.path()))).collect()
+}
+
+fn is_open(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|facts| facts.permissions().mode() & 0o077 != 0)
+}
+
+#[test]
+fn only_the_owner_can_read_the_data_directory_and_snapshots() {
+    let mut agent = server(&[]);
+    let (data, outside) = (agent.data_dir(), tempfile::tempdir().expect("a temporary folder"));
+    let snapshot = outside.path().join("backup.snap");
+    let _ = agent.output_of(&["snapshot", "save", &format!("-token={ROOT}"), &snapshot.display().to_string()]);
+    assert!(!is_open(&snapshot) && !is_open(&data));
+    agent.kill();
+    // The modes of an earlier version, and files that are not the agent's.
+    let foreign = [data.join("notes.txt"), outside.path().join("linked")];
+    foreign.iter().for_each(|path| fs::write(path, "").expect("a file"));
+    symlink(&foreign[1], data.join("serf/link")).expect("a link");
+    let old = tree(&data);
+    for path in old.iter().chain(&foreign) {
+        fs::set_permissions(path, fs::Permissions::from_mode(if path.is_dir() { 0o755 } else { 0o644 })).expect("ours");
+    }
+    agent.restart();
+    agent.wait_for_leader();
+    let is_checked = |path: &PathBuf| old.contains(path) || path.parent() == Some(&data);
+    let open: Vec<PathBuf> = tree(&data).into_iter().filter(|path| is_checked(path) && is_open(path)).collect();
+    assert_eq!(open, [data, foreign[0].clone()]);
+    assert!(is_open(&foreign[1]));
+}
+
+#[test]
+fn secrets_are_in_no_log_and_in_no_description_of_the_agent() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let audit = dir.path().join("audit.json");
+    let settings = format!(
+        r#"-hcl=audit {{ enabled = true sink "file" {{ type = "file" path = {audit:?} }} }}
+        check {{ name = "c" interval = "1h" http = "http://user:CANARY@127.0.0.1:1/"
+            header {{ Authorization = ["Bearer CANARY"] X-Api-Key = ["CANARY"] }} }}"#
+    );
+    let agent = server(&["-log-level=trace", &settings]);
+    for (method, path) in [("PUT", "destroy"), ("PUT", "%64estroy"), ("PUT", "clone"), ("GET", "%69nfo")] {
+        agent.request(method, &format!("/v1/acl/{path}/CANARY?token=CANARY"), b"").expect("a response");
+    }
+    let mut texts = Vec::new();
+    for path in ["/v1/agent/self", "/v1/agent/metrics", "/v1/agent/checks", "/debug/pprof/cmdline", "/v1/agent/host"] {
+        let response = agent.request("GET", &format!("{path}?token={ROOT}"), b"").expect("a response");
+        assert_eq!(response.status, 200, "{path}");
+        texts.push(response.text());
+    }
+    let complete = |text: String, part: &str| if text.contains(part) { Ok(text) } else { Err(text) };
+    texts.push(eventually("the audit log", TIMEOUT, || complete(text_of(&audit), "/v1/agent/host")));
+    texts.push(eventually("the log", TIMEOUT, || complete(agent.log(), "/v1/acl/clone/")));
+    let is_secret = |line: &&str| ["CANARY", ROOT, "pUqJrVyVRj5j"].iter().any(|secret| line.contains(secret));
+    let found: Vec<&str> = texts.iter().flat_map(|text| text.split(['\n', ','])).filter(is_secret).collect();
+    assert!(found.is_empty(), "{found:#?}");
+}
