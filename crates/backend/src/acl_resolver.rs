@@ -7,7 +7,7 @@ use std::time::Duration;
 use ::acl::Default as Policy;
 use bounded_cache::BoundedCache;
 use config::DownPolicy;
-use model::{NodeName, Token};
+use model::{NodeName, Timestamp, Token};
 use server::acl::query::CallerPermissions;
 use server::acl::{AclQuery, AclResponse, Caller, denied, not_found};
 use server::request::{
@@ -50,7 +50,29 @@ impl From<&config::Acl> for ResolverSettings {
 #[derive(Clone)]
 struct CachedPermissions {
     fetched_at: Instant,
-    permissions: Result<CallerPermissions, RequestError>,
+    permissions: Result<ParsedPermissions, RequestError>,
+}
+
+/// Permissions whose rules are parsed once, and not for each request.
+#[derive(Clone)]
+struct ParsedPermissions {
+    caller: Result<Caller, RequestError>,
+    expires: Option<Timestamp>,
+}
+
+impl ParsedPermissions {
+    fn new(permissions: &CallerPermissions, default: Policy) -> Self {
+        if permissions.everything {
+            return Self { caller: Ok(Caller::everything()), expires: None };
+        }
+        let unreadable = |error: ::acl::RulesError| RequestError::new(ErrorKind::Failed, error.to_string());
+        let caller = Caller::with_rules(&permissions.rules, &permissions.accessor, default).map_err(unreadable);
+        Self { caller, expires: permissions.expires }
+    }
+
+    fn into_caller(self) -> Result<Caller, RequestError> {
+        if self.expires.is_some_and(|time| time <= now()) { Err(not_found()) } else { self.caller }
+    }
 }
 
 /// ACL resolver of an agent. Clones share the same state.
@@ -121,17 +143,16 @@ impl AclResolver {
             return Ok(Caller::everything());
         }
         if inner.tokens.is_recovery(token) {
-            return self.decide(&CallerPermissions {
-                rules: vec![::acl::agent_recovery_rules(&inner.node)],
-                ..CallerPermissions::default()
-            });
+            let rules = vec![::acl::agent_recovery_rules(&inner.node)];
+            let permissions = CallerPermissions { rules, ..CallerPermissions::default() };
+            return ParsedPermissions::new(&permissions, inner.settings.default).into_caller();
         }
         if let Some(caller) = inner.backend.caller(token) {
             return Ok(caller);
         }
         let cached = inner.cache.get(token);
         match cached {
-            Some(cached) if cached.fetched_at.elapsed() < inner.settings.ttl => self.decide(&cached.permissions?),
+            Some(cached) if cached.fetched_at.elapsed() < inner.settings.ttl => cached.permissions?.into_caller(),
             // An entry that was not used for long must not serve one more request.
             Some(cached)
                 if inner.settings.down_policy == DownPolicy::AsyncCache
@@ -139,10 +160,10 @@ impl AclResolver {
             {
                 let (this, token) = (self.clone(), token.clone());
                 tokio::spawn(async move { this.fetch(&token).await });
-                self.decide(&cached.permissions?)
+                cached.permissions?.into_caller()
             }
             cached => match self.fetch(token).await {
-                Ok(permissions) => self.decide(&permissions),
+                Ok(permissions) => permissions.into_caller(),
                 Err(error) if error.kind == ErrorKind::Denied => Err(error),
                 Err(error) => self.apply_down_policy(cached, &error),
             },
@@ -161,17 +182,6 @@ impl AclResolver {
         self.caller(token).await
     }
 
-    fn decide(&self, permissions: &CallerPermissions) -> Result<Caller, RequestError> {
-        if permissions.everything {
-            return Ok(Caller::everything());
-        }
-        if permissions.expires.is_some_and(|time| time <= now()) {
-            return Err(not_found());
-        }
-        let unreadable = |error: ::acl::RulesError| RequestError::new(ErrorKind::Failed, error.to_string());
-        Caller::with_rules(&permissions.rules, &permissions.accessor, self.0.settings.default).map_err(unreadable)
-    }
-
     /// Resolves a token by the down policy because no server is reachable.
     fn apply_down_policy(
         &self,
@@ -184,12 +194,12 @@ impl AclResolver {
         );
         match (self.0.settings.down_policy, cached) {
             (DownPolicy::Allow, _) => Ok(Caller::everything()),
-            (DownPolicy::ExtendCache | DownPolicy::AsyncCache, Some(cached)) => self.decide(&cached.permissions?),
+            (DownPolicy::ExtendCache | DownPolicy::AsyncCache, Some(cached)) => cached.permissions?.into_caller(),
             (DownPolicy::Deny, _) | (DownPolicy::ExtendCache | DownPolicy::AsyncCache, None) => Err(denied()),
         }
     }
 
-    async fn fetch(&self, token: &Token) -> Result<CallerPermissions, RequestError> {
+    async fn fetch(&self, token: &Token) -> Result<ParsedPermissions, RequestError> {
         let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
         let action = Action::Read(options, Query::Acl(AclQuery::CallerPermissions));
         let request = Request { datacenter: String::new(), token: token.clone(), action };
@@ -197,7 +207,7 @@ impl AclResolver {
         let fetched_at = Instant::now();
         let permissions = match self.0.backend.call(request).await {
             Ok(Response::Read(_, Body::Rows(Answer::Acl(AclResponse::CallerPermissions(permissions))))) => {
-                Ok(permissions)
+                Ok(ParsedPermissions::new(&permissions, self.0.settings.default))
             }
             Ok(_) => {
                 return Err(RequestError::new(
