@@ -31,7 +31,10 @@ pub(super) fn all(role: &Role, settings: &Tls, given: &RuntimeCertificates) -> R
     };
     current.https = http_config(&settings.https, b"http/1.1")?;
     current.grpc = http_config(&settings.grpc, b"h2")?;
-    if settings.grpc.verify_incoming {
+    if role.is_server && settings.grpc.verify_incoming {
+        if !settings.grpc.has_authorities() {
+            return Err(refused(&"verify_incoming applies to gRPC: set ca_file in tls.grpc or tls.defaults"));
+        }
         current.grpc_clients = Some(authorities(&settings.grpc, &[])?.of_clients(provider(), false)?);
     }
     let rpc = &settings.internal_rpc;

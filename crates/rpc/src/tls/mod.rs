@@ -166,7 +166,8 @@ impl AgentTls {
         settings.internal_rpc.verify_incoming && settings.verify_server_hostname
     }
 
-    /// Returns the verifier for the certificates of gRPC clients; `None` without `tls.grpc.verify_incoming`.
+    /// Returns the verifier for the certificates of gRPC clients; `None` on client agents and without
+    /// `tls.grpc.verify_incoming`.
     #[must_use]
     pub fn grpc_client_verifier(&self) -> Option<Arc<dyn ClientCertVerifier>> {
         self.current.load().grpc_clients.clone()
