@@ -16,27 +16,39 @@ Fails if a mutant survives that has no reason in xtask/surviving-mutants.txt.
 ";
 const CARGO_MUTANTS: &str = "27.1.0";
 
-/// Code that is mutated, with the packages whose tests must notice it.
+/// Code that is mutated, with the tests that must notice it.
 struct Area {
     name: &'static str,
     files: &'static [&'static str],
-    tested_by: &'static str,
+    package: &'static str,
+    /// Arguments of `cargo test` that select the tests.
+    tests: &'static [&'static str],
 }
 
+const UNIT_TESTS: &[&str] = &["--lib"];
+const ACL_TESTS: &[&str] = &["--test=integration", "--", "acl::", "permitted_", "peering::imports"];
+
 const AREAS: &[Area] = &[
-    Area { name: "rules", files: &["crates/acl/src/{access,authorizer}.rs"], tested_by: "acl" },
+    Area { name: "rules", files: &["crates/acl/src/{access,authorizer}.rs"], package: "acl", tests: UNIT_TESTS },
     Area {
         name: "writes",
         files: &["crates/state/src/{authorization,write_set}.rs", "crates/server/src/acl/objects.rs"],
-        tested_by: "server",
+        package: "server",
+        tests: ACL_TESTS,
     },
     Area {
         name: "requests",
         files: &["crates/server/src/acl/{check,guard,mesh,rows,table,visibility}.rs"],
-        tested_by: "server",
+        package: "server",
+        tests: ACL_TESTS,
     },
-    Area { name: "intentions", files: &["crates/xds/src/intentions.rs"], tested_by: "xds" },
-    Area { name: "certificates", files: &["crates/connect-ca/src/{identity,leaf}.rs"], tested_by: "connect-ca" },
+    Area { name: "intentions", files: &["crates/xds/src/intentions.rs"], package: "xds", tests: UNIT_TESTS },
+    Area {
+        name: "certificates",
+        files: &["crates/connect-ca/src/{identity,leaf}.rs"],
+        package: "connect-ca",
+        tests: UNIT_TESTS,
+    },
 ];
 
 /// Tests the mutants of the named areas, and prints the survivors.
@@ -71,10 +83,12 @@ fn survivors(area: &Area, options: &[String]) -> Result<Vec<String>> {
     std::fs::create_dir_all(&output)?;
     let mut command = Command::new(tools::cargo_plugin("cargo-mutants", CARGO_MUTANTS)?);
     command.args(["mutants", "--workspace", "--line-col=false", "--baseline=skip", "--timeout=300"]);
-    command.args(["--test-package", area.tested_by, "--cargo-arg=--tests", "--output"]).arg(&output);
+    command.args(["--test-package", area.package, "--output"]).arg(&output);
+    command.arg(format!("--cargo-arg={}", area.tests[0]));
     command.args(area.files.iter().flat_map(|files| ["--file", files])).args(options).current_dir(tools::root());
+    command.arg("--").args(&area.tests[1..]);
     // Without this, a test that already fails would seem to notice every mutant.
-    tools::run(tools::cargo().args(["test", "--tests", "--package", area.tested_by]))?;
+    tools::run(tools::cargo().args(["test", "--package", area.package]).args(area.tests))?;
     let status = command.status().context("cannot start cargo-mutants")?;
     // 2: some mutants survived; 3: some made a test hang.
     if !matches!(status.code(), Some(0 | 2 | 3)) {

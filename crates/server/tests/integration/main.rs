@@ -10,6 +10,7 @@ mod failure_limiter;
 mod leader;
 mod peering;
 mod permitted_reads;
+mod permitted_requests;
 mod permitted_writes;
 mod reads;
 mod replication;

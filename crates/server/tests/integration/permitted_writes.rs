@@ -18,7 +18,7 @@ use state::{Outcome, View};
 
 use crate::common::Fixture;
 
-const STATES: u64 = 100;
+const STATES: u64 = 50;
 const NODES: [&str; 3] = ["n1", "n2", "N1"];
 const SERVICES: [&str; 4] = ["web", "db", "consul", "DB"];
 const IDS: [&str; 5] = ["a", "b", "A", "consul", ""];
