@@ -43,7 +43,7 @@ const GROUPS: &[Group] = &[
         ],
     },
     Group { dir: "coredns", version: "coredns-v1.15.0", linker_flags: "", programs: &[("coredns", ".", 2)] },
-    Group { dir: "helm", version: "helm-v3.22.0", linker_flags: "", programs: &[("helm", HELM, 3)] },
+    Group { dir: "helm", version: "helm-v3.22.1", linker_flags: "", programs: &[("helm", HELM, 3)] },
 ];
 
 /// Package of Helm, which only the tests use.
