@@ -41,7 +41,7 @@ impl ConnectCa {
     /// are allowed.
     fn turn(&self, settings: &CaSettings, now: Instant) -> Option<Instant> {
         // Signing takes less than a millisecond and is sequential, so any limit on concurrent requests is met.
-        if settings.requests_at_once > 0 || settings.requests_per_second <= 0.0 {
+        if settings.requests_per_second <= 0.0 {
             return Some(now);
         }
         let gap = Duration::try_from_secs_f64(settings.requests_per_second.recip()).ok()?;

@@ -51,7 +51,7 @@ pub enum Object {
     PreparedQuery(String),
     /// Config entry by kind and name.
     ConfigEntry(EntryKind, String),
-    /// Extension, raw Envoy configuration or log file. Each can run code on the machine of a proxy.
+    /// Extension, raw Envoy configuration or path of a file, which runs code or overwrites data on the machine of a proxy.
     ProxyCode,
     /// Service that is not changed, but whose data the written object reveals.
     RevealedService(ServiceName),
@@ -179,8 +179,11 @@ impl WriteSet {
                 set.stored_query(tables, &query.id);
             }
             Command::PreparedQueryDeletion { id } => set.stored_query(tables, id),
-            Command::PutConfigEntry(body) => set.put_config_entry(&body.entry),
-            Command::DeleteConfigEntry(body) => set.insert(Object::ConfigEntry(body.kind, body.name.clone())),
+            Command::PutConfigEntry(body) => {
+                set.put_config_entry(&body.entry);
+                set.remove_config_entry(tables, body.entry.kind, &body.entry.name);
+            }
+            Command::DeleteConfigEntry(body) => set.remove_config_entry(tables, body.kind, &body.name),
             Command::PutIntention(given) => set.intention(tables, &given.id, &given.destination_name),
             Command::DeleteIntention(given) => set.intention(tables, &given.id, &given.destination_name),
             Command::Acl(command) => set.acl_object(tables, command),
@@ -320,12 +323,20 @@ impl WriteSet {
     /// Adds the effects of writing a config entry, which do not depend on the state.
     pub fn put_config_entry(&mut self, entry: &ConfigEntry) {
         self.insert(Object::ConfigEntry(entry.kind, entry.name.clone()));
-        if entry.fields.iter().any(|(name, value)| is_code(name, value)) {
+        if has_code(entry) {
             self.insert(Object::ProxyCode);
         }
         // The discovery chain of the service contains the settings of its targets.
         if matches!(entry.kind, EntryKind::ServiceRouter | EntryKind::ServiceSplitter | EntryKind::ServiceResolver) {
             self.0.extend(targets(entry).map(|target| Object::RevealedService(target.into())));
+        }
+    }
+
+    /// Adds the effects of replacing or deleting a config entry. Its extensions may be what protects the service.
+    fn remove_config_entry(&mut self, tables: &Tables, kind: EntryKind, name: &str) {
+        self.insert(Object::ConfigEntry(kind, name.to_owned()));
+        if tables.config_entry(kind, name).is_some_and(|stored| has_code(stored)) {
+            self.insert(Object::ProxyCode);
         }
     }
 
@@ -401,6 +412,10 @@ fn targets(entry: &ConfigEntry) -> impl Iterator<Item = &str> {
     all.filter_map(|target| target.get("Service")?.as_str()).filter(|name| !name.is_empty())
 }
 
+fn has_code(entry: &ConfigEntry) -> bool {
+    entry.fields.iter().any(|(name, value)| is_code(name, value))
+}
+
 /// Returns whether the settings of a proxy contain [`Object::ProxyCode`] at any depth.
 fn contains_code(value: &Json) -> bool {
     match value {
@@ -419,6 +434,10 @@ fn is_code(name: &str, value: &Json) -> bool {
         // Free-form labels, which no proxy reads.
         "meta" => false,
         "envoyextensions" => is_set(value),
+        // A proxy replaces the file at this path.
+        "localbindsocketpath" => value.as_str().is_some_and(|path| {
+            !path.is_empty() && !path.starts_with('@') && !path.ends_with(".sock") && !path.ends_with(".socket")
+        }),
         "accesslogs" => value
             .as_object()
             .is_some_and(|logs| logs.iter().any(|(field, value)| field.eq_ignore_ascii_case("path") && is_set(value))),

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use tests::{Agent, Program, http};
 
-const ROWS: usize = 45;
+const ROWS: usize = 47;
 pub(crate) const MASTER: &str = "8b1247ac-91fc-4d71-9c2c-3b1a4d1f8e01";
 
 #[test]

@@ -1,11 +1,21 @@
 //! Permissions for requests that need several checks: key trees, sessions and transactions.
 
 use acl::{Level, Resource};
-use model::{KvChange, KvCopy, KvVerb, SessionId, TxnOp, TxnRead, TxnResponse};
+use model::{KvChange, KvCopy, KvVerb, Registration, SessionId, TxnOp, TxnRead, TxnResponse};
 use state::View;
 
 use super::guard::Caller;
 use crate::request::RequestError;
+
+/// Refuses a registration that the caller cannot make in any state. Otherwise, the missing permission in the error would
+/// confirm a guess of the node's values.
+pub(super) fn registration(caller: &Caller, given: &Registration) -> Result<(), RequestError> {
+    match given.service.as_ref().filter(|service| !service.service.is_empty()) {
+        Some(service) => caller.require(Resource::Service, &*service.service, Level::Write),
+        None if caller.allows_some(Resource::Service, Level::Write) => Ok(()),
+        None => caller.require(Resource::Node, &*given.node, Level::Write),
+    }
+}
 
 /// Authorizes a session operation with the session's node. An unknown session requires no permissions, because nothing
 /// is changed.

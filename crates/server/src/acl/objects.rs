@@ -32,7 +32,9 @@ pub fn authorize(caller: &Caller, objects: &WriteSet) -> Result<(), RequestError
         Object::PreparedQuery(name) => caller.require(Query, name, Write),
         Object::ConfigEntry(kind, name) => mesh::entry(caller, *kind, name, Write),
         Object::ProxyCode => caller.require(Mesh, "", Write).map_err(|mut error| {
-            error.message.push_str(" (needed for EnvoyExtensions, envoy_*_json and AccessLogs.Path)");
+            error.message.push_str(
+                " (needed for EnvoyExtensions, envoy_*_json, AccessLogs.Path, and a LocalBindSocketPath without .sock)",
+            );
             error
         }),
         Object::RevealedService(service) => caller.require(Service, &**service, Read),

@@ -121,8 +121,10 @@ pub(crate) fn check_write(caller: &Caller, write: &Write) -> Result<(), RequestE
         Write::Mesh(write) => mesh::check_write(caller, write),
         // Authorized for each operation, with errors in the response.
         Write::Txn(_) => Ok(()),
+        Write::Register(registration) => check::registration(caller, registration),
+        Write::RegisterAll(all) => all.iter().try_for_each(|registration| check::registration(caller, registration)),
         // The affected objects depend on the state.
-        Write::Register(_) | Write::RegisterAll(_) | Write::Deregister(_) | Write::SessionDestroy(_) => Ok(()),
+        Write::Deregister(_) | Write::SessionDestroy(_) => Ok(()),
     }
 }
 

@@ -81,6 +81,12 @@ fn writes_need_exactly_their_permissions() {
         ("service:write:web service:write:db", proxy(json!({"DestinationServiceID": "db"}))),
         ("service:write:web", proxy(json!({"EnvoyExtensions": [], "AccessLogs": {"Enabled": true, "Path": ""}}))),
         ("service:write:web", proxy(json!({"Config": {"envoy_stats_tags": ["a"], "json": "a", "envoy_x_json": null}}))),
+        ("service:write:web mesh:write", proxy(json!({"Upstreams": [{"LocalBindSocketPath": "/var/lib/data"}]}))),
+        ("service:write:web", proxy(json!({"Upstreams": [{"LocalBindSocketPath": "/run/db.sock"}]}))),
+        (
+            "service:write:web",
+            proxy(json!({"Upstreams": [{"LocalBindSocketPath": "@db"}, {"LocalBindSocketPath": ""}]})),
+        ),
         ("service:write:web mesh:write", proxy(json!({"AccessLogs": {"Path": "/x"}}))),
         ("service:write:web mesh:write", proxy(json!({"Upstreams": [{"Config": {"Envoy_Cluster_JSON": "{}"}}]}))),
         ("service:write:web", entry(EntryKind::ServiceDefaults, json!({"Meta": {"envoy_json": "a"}}))),

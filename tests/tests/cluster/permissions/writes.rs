@@ -37,7 +37,8 @@ fn the_service_consul_needs_a_permission() {
     let mut attack = json!({"Node": "n1", "SkipNodeUpdate": true, "Service": {"ID": "x", "Service": "consul"}});
     agent.refuses(CATALOG, "", &attack, r#"'service:write' on "consul""#);
     attack["Checks"] = json!([check]);
-    agent.refuses(CATALOG, "", &attack, NODE);
+    agent.refuses(CATALOG, "", &attack, "'service:write'");
+    agent.refuses(CATALOG, &agent.token(r#"service "consul" { policy = "write" }"#), &attack, NODE);
     assert_eq!(agent.get("session/list")[0]["ID"], session["ID"]);
     refuses_service(&agent, &agent.token(WRITE_WEB), json!({"ID": "Consul"}), r#"'service:write' on "consul""#);
 }
@@ -115,6 +116,8 @@ fn code_in_a_proxy_needs_the_permission_for_the_mesh() {
     agent.refuses("config", &token, &entry, "'mesh:write'");
     let permitted = agent.call("PUT", "config", &agent.token(&format!("{WRITE_WEB} mesh = \"write\"")), &entry);
     assert_eq!(permitted.status, 200, "{}", permitted.text());
+    agent.refuses("config", &token, &json!({"Kind": "service-defaults", "Name": "web"}), "'mesh:write'");
+    assert_eq!(agent.call("DELETE", "config/service-defaults/web", &token, &Value::Null).status, 403);
     let resolver = json!({"Kind": "service-resolver", "Name": "web", "Redirect": {"Service": "db"}});
     agent.refuses("config", &token, &resolver, r#"'service:read' on "db""#);
 }
@@ -134,4 +137,16 @@ fn requests_without_a_token_do_not_reach_the_log() {
     let mut grep = std::process::Command::new("grep");
     let found = grep.args(["-r", "-l", "-e", mark, "-e", unknown]).arg(raft).output().expect("grep runs");
     assert_eq!(found.status.code(), Some(1), "{}", String::from_utf8_lossy(&found.stdout));
+}
+
+#[test]
+fn a_refusal_does_not_confirm_the_values_of_a_node() {
+    let agent = Guarded::start();
+    agent.manage("PUT", CATALOG, &json!({"Node": "other", "Address": "127.0.0.2"}));
+    for (field, value) in [("Service", json!({"Service": "web"})), ("Check", json!({"Name": "c", "ServiceID": "web"}))]
+    {
+        let [right, wrong] = ["127.0.0.2", "127.0.0.3"]
+            .map(|guess| agent.call("PUT", CATALOG, "", &json!({"Node": "other", "Address": guess, field: value})));
+        assert_eq!((right.status, right.text()), (403, wrong.text()));
+    }
 }
