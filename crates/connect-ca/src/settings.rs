@@ -42,7 +42,7 @@ pub struct CaSettings {
     pub private_key: String,
     /// Certificate of the root in PEM format; generated if empty.
     pub root_cert: String,
-    /// Maximum number of signatures per second; 0 disables the limit. Ignored if `requests_at_once` is set.
+    /// Maximum number of signatures per second; 0 disables the limit.
     pub requests_per_second: f64,
     /// Maximum number of concurrent signatures; 0 disables the limit.
     pub requests_at_once: i64,

@@ -88,7 +88,7 @@ fn writes_need_exactly_their_permissions() {
             proxy(json!({"Upstreams": [{"LocalBindSocketPath": "@db"}, {"LocalBindSocketPath": ""}]})),
         ),
         ("service:write:web mesh:write", proxy(json!({"AccessLogs": {"Path": "/x"}}))),
-        ("service:write:web mesh:write", proxy(json!({"Upstreams": [{"Config": {"Envoy_Cluster_JSON": "{}"}}]}))),
+        ("service:write:web mesh:write", proxy(json!({"Upstreams": [{"Config": {"Envoy_Tracing_JSON": "{}"}}]}))),
         ("service:write:web", entry(EntryKind::ServiceDefaults, json!({"Meta": {"envoy_json": "a"}}))),
         (
             "service:write:web service:read:db",
