@@ -175,7 +175,11 @@ fn dead_member(
         return None;
     }
     let failed_for = |member: &Member| {
-        let server = servers.get(&member.id).filter(|server| server.status == MemberStatus::Failed)?;
+        let server = match servers.get(&member.id) {
+            Some(server) => Some(server).filter(|server| server.status == MemberStatus::Failed),
+            // Gossip knows one member per name, so it never reports the failure of a server that another one replaced.
+            None => servers.values().find(|other| other.status == MemberStatus::Alive && *other.name == *member.name),
+        }?;
         (member.id != *own).then(|| now.duration_since(server.since))
     };
     let dead: Vec<(&Member, Duration)> = members
@@ -323,6 +327,17 @@ mod tests {
         assert_eq!(step(&with(Some(0)), &alive(10)), Some(Step::Promote("d".into())));
         assert_eq!(step(&with(Some(251)), &alive(10)), None);
         assert_eq!(step(&with(None), &alive(10)), None);
+    }
+
+    #[test]
+    fn a_server_is_removed_after_one_with_another_id_has_taken_its_name() {
+        let lost = || Member { name: "d".to_owned(), ..voter("c") };
+        let alive = |age| [("a", Alive, 99), ("b", Alive, 99), ("d", Alive, age)];
+        let members = [voter("a"), voter("b"), lost(), voter("d")];
+        assert_eq!(step(&members, &alive(19)), None);
+        assert_eq!(step(&members, &alive(20)), Some(Step::Remove("c".into())));
+        let unknown = [voter("a"), voter("b"), voter("c"), voter("d")];
+        assert_eq!(step(&unknown, &alive(99)), None, "gossip may not know it yet");
     }
 
     #[test]
