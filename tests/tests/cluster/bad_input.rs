@@ -429,10 +429,12 @@ fn a_full_disk_loses_nothing_acknowledged() {
     let reason = write_keys(agent.address(), 400, &body, &acknowledged).expect("40 MB do not hold 100 MB");
     println!("after {acknowledged:?} keys the write was refused: {reason}");
     assert!(acknowledged.load(Ordering::SeqCst) > 0, "{reason}");
-    // The server exits, so that its supervisor restarts it, instead of running without being able to write.
-    let Ended { status, log } = agent.wait_until_ended();
-    assert_eq!(status.code(), Some(1), "{log}");
-    assert_contains(&log, &["No space left on device", &disk.path().display().to_string()]);
+    // The server waits for room. What it has acknowledged must also survive a crash in this state.
+    let log = eventually("the cause is logged", Duration::from_secs(60), || {
+        Some(agent.log()).filter(|log| log.contains("No space left on device")).ok_or_else(|| agent.log())
+    });
+    assert_contains(&log, &[&disk.path().display().to_string()]);
+    agent.kill();
     std::fs::remove_file(&ballast).expect("the ballast goes");
     agent.restart();
     agent.wait_for_leader();

@@ -128,6 +128,10 @@ impl RaftFiles {
     /// Verifies all files without changing them.
     fn verify(&self) -> Result<VerifiedLog, WalError> {
         let log = verify(self.log(), &self.receipt(), tail_bytes_max())?;
+        if log.found.segments.is_empty() && self.snapshot().exists() {
+            // The log is created before any snapshot, and may have had later entries.
+            return Err(WalError::damaged(self.log().path(), 0, "the log is missing, but its snapshot exists"));
+        }
         self.verify_snapshot(log.found.marks.purged)?;
         Ok(log)
     }

@@ -54,7 +54,11 @@ async fn forgotten_after_open(files: &RaftFiles) -> Option<Forgotten> {
 #[test]
 fn a_single_server_refuses_each_kind_of_damage_and_names_the_file() {
     type Case = (&'static str, fn(&RaftFiles));
-    let cases: [Case; 8] = [
+    let cases: [Case; 9] = [
+        ("the log is missing", |files| {
+            fs::remove_dir_all(files.log().path()).unwrap();
+            fs::remove_file(files.receipt()).unwrap();
+        }),
         ("1.wal at byte", |files| flip(&files.log().segment(1), 1)),
         ("1.wal at byte 0", |files| fs::remove_dir_all(files.dir.join("raft")).unwrap()),
         ("current.snap", |files| flip(&files.snapshot(), 6)),
