@@ -15,12 +15,11 @@ use crate::limits::{REGEX_BYTES_MAX, REGEX_CACHE_BYTES_MAX};
 /// Returns a message in Go's format, such as `error parsing regexp: missing closing ]: ...`.
 pub fn compile(pattern: &str) -> Result<Regex, String> {
     let build = || {
-        CompileCost::default().add(pattern)?;
-        let mut builder = RegexBuilder::new(pattern);
+        let translated = with_ascii_classes(pattern);
+        CompileCost::default().add(&translated)?;
+        let mut builder = RegexBuilder::new(&translated);
         let built = builder.size_limit(REGEX_BYTES_MAX).dfa_size_limit(REGEX_CACHE_BYTES_MAX).build();
-        built.map_err(|_| {
-            regex_syntax::parse(pattern).map_or_else(|error| reason(pattern, &error), |_| too_large(pattern))
-        })
+        built.map_err(|_| refusal(pattern))
     };
     build().map_err(|reason| format!("error parsing regexp: {reason}"))
 }
@@ -48,8 +47,9 @@ impl Compiler {
     /// Returns the cause in Go's format.
     pub(crate) fn compile(&mut self, pattern: &str) -> Result<Matcher, String> {
         self.count += 1;
-        self.cost.add(pattern)?;
-        let syntax = regex_syntax::parse(pattern).map_err(|error| reason(pattern, &error))?;
+        let translated = with_ascii_classes(pattern);
+        self.cost.add(&translated)?;
+        let syntax = regex_syntax::parse(&translated).map_err(|_| refusal(pattern))?;
         let config = meta::Config::new()
             .nfa_size_limit(Some(REGEX_BYTES_MAX.saturating_sub(self.bytes)))
             .hybrid_cache_capacity(REGEX_CACHE_BYTES_MAX)
@@ -59,6 +59,38 @@ impl Compiler {
         let regex = meta::Builder::new().configure(config).build_from_hir(&syntax).map_err(|_| too_large(pattern))?;
         self.bytes += regex.memory_usage();
         Ok(Matcher { regex, positions: positions(&syntax) })
+    }
+}
+
+/// Returns an expression whose classes `\d`, `\s` and `\w` contain only ASCII, as in Go. Those of Unicode are so large
+/// that a few dozen of them exceed the limits.
+fn with_ascii_classes(pattern: &str) -> String {
+    let (mut translated, mut characters) = (String::with_capacity(pattern.len()), pattern.chars());
+    while let Some(character) = characters.next() {
+        let Some(escaped) = (character == '\\').then(|| characters.next()).flatten() else {
+            translated.push(character);
+            continue;
+        };
+        let class = match escaped.to_ascii_lowercase() {
+            'd' => "0-9",
+            's' => r"\t\n\f\r\x20",
+            'w' => "0-9A-Z_a-z",
+            _ => {
+                translated.extend([character, escaped]);
+                continue;
+            }
+        };
+        translated.extend([if escaped.is_ascii_uppercase() { "[^" } else { "[" }, class, "]"]);
+    }
+    translated
+}
+
+/// Returns why an expression cannot be compiled, in the spelling of its author.
+fn refusal(pattern: &str) -> String {
+    match regex_syntax::ast::parse::Parser::new().parse(pattern) {
+        Err(error) => reason(pattern, &Error::Parse(error)),
+        Ok(_) => regex_syntax::parse(&with_ascii_classes(pattern))
+            .map_or_else(|error| error.to_string(), |_| too_large(pattern)),
     }
 }
 
@@ -93,6 +125,20 @@ fn operator(rest: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn predefined_classes_are_those_of_go() {
+        for (pattern, matching, other) in [
+            (r"^[\w-]{1,63}$", "web-1", "wéb"),
+            (r"^\w{8}-\w{4}-\w{4}-\w{4}-\w{12}$", "11111111-0000-4000-8000-00000000000a", "1"),
+            (r"^[\w-.]+$", "a-b.c", "a/b"),
+            (r"^\d\s\D\W[^\S]$", "1 é. ", "١ é. "),
+            (r"^\\w$", r"\w", r"\a"),
+        ] {
+            let regex = Compiler::default().compile(pattern).expect(pattern).regex;
+            assert!(regex.is_match(matching) && !regex.is_match(other), "{pattern}");
+        }
+    }
 
     #[test]
     fn errors_match_those_of_go() {

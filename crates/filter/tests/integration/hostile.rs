@@ -52,8 +52,8 @@ fn classes_that_are_slow_to_compile_are_limited() {
 #[test]
 fn the_regular_expressions_of_a_filter_share_the_limits() {
     let many = |pattern: &str, count: usize| vec![format!("Node matches `{pattern}`"); count].join(" or ");
-    assert!(parse(&many(r"\w{10}", 1)).is_ok());
-    assert!(matches!(parse(&many(r"\w{10}", REGEX_COUNT_MAX)), Err(FilterError::Regex { .. })));
+    assert!(parse(&many(r"\pL{10}", 1)).is_ok());
+    assert!(matches!(parse(&many(r"\pL{10}", REGEX_COUNT_MAX)), Err(FilterError::Regex { .. })));
 }
 
 #[test]
