@@ -1,16 +1,17 @@
 //! `/v1/txn`.
 
-use model::{KvVerb, ObjectVerb, TxnError, TxnOp, TxnRead, TxnResponse};
+use model::{Key, KvVerb, ObjectVerb, TxnError, TxnOp, TxnRead, TxnResponse};
 use state::View;
 
 use super::{Leading, catalog, kv};
 use crate::acl::{Caller, check, objects, rows};
+use crate::limits::TXN_OVERLAPPING_TREES_MAX;
 use crate::request::{Answer, RequestError};
 
 pub(super) fn read_txn(view: &View, operations: &[TxnRead]) -> Answer {
-    let mut response = TxnResponse::default();
+    let (mut response, mut trees) = (TxnResponse::default(), Vec::new());
     for (op_index, operation) in operations.iter().enumerate() {
-        if let Err(error) = check_read(operation) {
+        if let Err(error) = check_read(operation, &mut trees) {
             response.errors.push(TxnError { op_index, what: error.message });
         }
     }
@@ -26,9 +27,11 @@ pub(super) fn prepare(
     leading: &Leading<'_>,
 ) -> Result<Vec<TxnOp>, TxnResponse> {
     let (mut prepared, mut positions) = (Vec::with_capacity(operations.len()), Vec::new());
-    let mut refused = TxnResponse::default();
+    let (mut refused, mut trees) = (TxnResponse::default(), Vec::new());
     for (op_index, operation) in operations.iter().enumerate() {
-        match check::txn_keys(caller, operation).and_then(|()| prepare_operation(view, operation.clone(), leading)) {
+        match check::txn_keys(caller, operation)
+            .and_then(|()| prepare_operation(view, operation.clone(), leading, &mut trees))
+        {
             Ok(operation) => {
                 prepared.push(operation);
                 positions.push(op_index);
@@ -54,9 +57,14 @@ pub(super) fn prepare(
     Err(response)
 }
 
-fn prepare_operation(view: &View, mut operation: TxnOp, leading: &Leading<'_>) -> Result<TxnOp, RequestError> {
+fn prepare_operation(
+    view: &View,
+    mut operation: TxnOp,
+    leading: &Leading<'_>,
+    trees: &mut Vec<Key>,
+) -> Result<TxnOp, RequestError> {
     match &mut operation {
-        TxnOp::Read(read) => check_read(read)?,
+        TxnOp::Read(read) => check_read(read, trees)?,
         TxnOp::Kv(change) if change.verb == KvVerb::DeleteTree => {}
         TxnOp::Kv(change) => {
             check_key(&change.key)?;
@@ -85,11 +93,22 @@ fn prepare_operation(view: &View, mut operation: TxnOp, leading: &Leading<'_>) -
     Ok(operation)
 }
 
-fn check_read(read: &TxnRead) -> Result<(), RequestError> {
+/// Validates a read. `trees` collects the prefixes that the transaction reads.
+fn check_read(read: &TxnRead, trees: &mut Vec<Key>) -> Result<(), RequestError> {
     match read {
+        TxnRead::KvTree { prefix } => {
+            check_key(prefix)?;
+            let overlapping = trees.iter().filter(|other| other.starts_with(prefix) || prefix.starts_with(other));
+            if overlapping.count() >= TXN_OVERLAPPING_TREES_MAX {
+                let text =
+                    format!("more than {TXN_OVERLAPPING_TREES_MAX} get-tree operations overlap; read each tree once");
+                return Err(super::failed(text));
+            }
+            trees.push(prefix.clone());
+            Ok(())
+        }
         TxnRead::KvGet { key }
         | TxnRead::KvGetOrEmpty { key }
-        | TxnRead::KvTree { prefix: key }
         | TxnRead::KvIndex { key, .. }
         | TxnRead::KvSession { key, .. }
         | TxnRead::KvAbsent { key } => check_key(key),
