@@ -143,6 +143,3 @@ pub const TEMPLATE_NAME_BYTES_MAX: usize = 512;
 
 /// Maximum number of cached regular expressions of templates.
 pub const TEMPLATE_REGEXES_MAX: usize = 64;
-
-/// Maximum number of `get-tree` operations of a transaction whose prefixes overlap. Each one multiplies its cost.
-pub const TXN_OVERLAPPING_TREES_MAX: usize = 4;

@@ -1,17 +1,16 @@
 //! `/v1/txn`.
 
-use model::{Key, KvVerb, ObjectVerb, TxnError, TxnOp, TxnRead, TxnResponse};
+use model::{KvVerb, ObjectVerb, TxnError, TxnOp, TxnRead, TxnResponse};
 use state::View;
 
 use super::{Leading, catalog, kv};
 use crate::acl::{Caller, check, objects, rows};
-use crate::limits::TXN_OVERLAPPING_TREES_MAX;
 use crate::request::{Answer, RequestError};
 
 pub(super) fn read_txn(view: &View, operations: &[TxnRead]) -> Answer {
-    let (mut response, mut trees) = (TxnResponse::default(), Vec::new());
+    let mut response = TxnResponse::default();
     for (op_index, operation) in operations.iter().enumerate() {
-        if let Err(error) = check_read(operation, &mut trees) {
+        if let Err(error) = check_read(operation) {
             response.errors.push(TxnError { op_index, what: error.message });
         }
     }
@@ -27,11 +26,9 @@ pub(super) fn prepare(
     leading: &Leading<'_>,
 ) -> Result<Vec<TxnOp>, TxnResponse> {
     let (mut prepared, mut positions) = (Vec::with_capacity(operations.len()), Vec::new());
-    let (mut refused, mut trees) = (TxnResponse::default(), Vec::new());
+    let mut refused = TxnResponse::default();
     for (op_index, operation) in operations.iter().enumerate() {
-        match check::txn_keys(caller, operation)
-            .and_then(|()| prepare_operation(view, operation.clone(), leading, &mut trees))
-        {
+        match check::txn_keys(caller, operation).and_then(|()| prepare_operation(view, operation.clone(), leading)) {
             Ok(operation) => {
                 prepared.push(operation);
                 positions.push(op_index);
@@ -57,14 +54,9 @@ pub(super) fn prepare(
     Err(response)
 }
 
-fn prepare_operation(
-    view: &View,
-    mut operation: TxnOp,
-    leading: &Leading<'_>,
-    trees: &mut Vec<Key>,
-) -> Result<TxnOp, RequestError> {
+fn prepare_operation(view: &View, mut operation: TxnOp, leading: &Leading<'_>) -> Result<TxnOp, RequestError> {
     match &mut operation {
-        TxnOp::Read(read) => check_read(read, trees)?,
+        TxnOp::Read(read) => check_read(read)?,
         TxnOp::Kv(change) if change.verb == KvVerb::DeleteTree => {}
         TxnOp::Kv(change) => {
             check_key(&change.key)?;
@@ -93,22 +85,11 @@ fn prepare_operation(
     Ok(operation)
 }
 
-/// Validates a read. `trees` collects the prefixes that the transaction reads.
-fn check_read(read: &TxnRead, trees: &mut Vec<Key>) -> Result<(), RequestError> {
+fn check_read(read: &TxnRead) -> Result<(), RequestError> {
     match read {
-        TxnRead::KvTree { prefix } => {
-            check_key(prefix)?;
-            let overlapping = trees.iter().filter(|other| other.starts_with(prefix) || prefix.starts_with(other));
-            if overlapping.count() >= TXN_OVERLAPPING_TREES_MAX {
-                let text =
-                    format!("more than {TXN_OVERLAPPING_TREES_MAX} get-tree operations overlap; read each tree once");
-                return Err(super::failed(text));
-            }
-            trees.push(prefix.clone());
-            Ok(())
-        }
         TxnRead::KvGet { key }
         | TxnRead::KvGetOrEmpty { key }
+        | TxnRead::KvTree { prefix: key }
         | TxnRead::KvIndex { key, .. }
         | TxnRead::KvSession { key, .. }
         | TxnRead::KvAbsent { key } => check_key(key),

@@ -186,14 +186,3 @@ fn filters_are_applied_and_their_errors_are_returned() {
     assert_eq!(error.kind, ErrorKind::Failed);
     assert_eq!(error.message, "Failed to create boolean expression evaluator: Selector \"Foo\" is not valid");
 }
-
-#[test]
-fn a_transaction_cannot_read_the_same_tree_many_times() {
-    let errors = |prefixes: &[&str]| {
-        let operations = prefixes.iter().map(|prefix| model::TxnRead::KvTree { prefix: (*prefix).into() }).collect();
-        let server::request::Answer::Txn(response) = Fixture::new().rows(&Query::Txn { operations }) else { panic!() };
-        response.errors.len()
-    };
-    assert_eq!(errors(&["a/1", "a/2", "a/3", "a/4", "a/5", "b", "b", "b", "b"]), 0);
-    assert_eq!(errors(&["a/", "a", "a/1", "a/", "a/1/"]), 1);
-}
