@@ -105,9 +105,10 @@ const GRPC: Keys = keys!("grpc");
 
 /// Reads and checks all of it.
 pub(crate) fn tls(reader: &mut Reader<'_>) -> Tls {
-    let mut https = protocol(reader, &HTTPS, "verify_incoming_https");
-    let mut internal_rpc = protocol(reader, &INTERNAL_RPC, "verify_incoming_rpc");
-    let mut grpc = protocol(reader, &GRPC, "verify_incoming");
+    let mut https = protocol(reader, &HTTPS, &["verify_incoming", "verify_incoming_https"]);
+    let mut internal_rpc = protocol(reader, &INTERNAL_RPC, &["verify_incoming", "verify_incoming_rpc"]);
+    // As in Consul, the flat key is older than TLS settings for gRPC and does not apply to it.
+    let mut grpc = protocol(reader, &GRPC, &[]);
     https.handshake_timeout = reader.positive_duration("limits.https_handshake_timeout");
     internal_rpc.handshake_timeout = reader.positive_duration("limits.rpc_handshake_timeout");
     grpc.handshake_timeout = https.handshake_timeout;
@@ -131,7 +132,7 @@ pub(crate) fn tls(reader: &mut Reader<'_>) -> Tls {
     }
 }
 
-fn protocol(reader: &mut Reader<'_>, block: &Keys, flat_verify_incoming: &str) -> TlsProtocol {
+fn protocol(reader: &mut Reader<'_>, block: &Keys, flat_verify_incoming: &[&str]) -> TlsProtocol {
     let text = |key: fn(&Keys) -> &'static str| {
         [key(block), key(&DEFAULTS), key(&FLAT)].into_iter().find_map(|key| Some((key, reader.some_text(key)?)))
     };
@@ -146,7 +147,7 @@ fn protocol(reader: &mut Reader<'_>, block: &Keys, flat_verify_incoming: &str) -
         cert_file: path(|keys| keys.cert_file),
         key_file: path(|keys| keys.key_file),
         verify_incoming: flag(|keys| keys.verify_incoming)
-            .unwrap_or_else(|| reader.flag("verify_incoming") || reader.flag(flat_verify_incoming)),
+            .unwrap_or_else(|| flat_verify_incoming.iter().any(|key| reader.flag(key))),
         verify_outgoing: flag(|keys| keys.verify_outgoing).unwrap_or_else(|| reader.flag("verify_outgoing")),
         only_tls13: false,
         cipher_suites: suites.split(',').map(|it| it.trim().to_owned()).filter(|it| !it.is_empty()).collect(),

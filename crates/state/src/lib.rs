@@ -22,6 +22,7 @@ mod key;
 pub mod limits;
 mod outcome;
 mod radix;
+mod repetition;
 mod restore;
 #[cfg(test)]
 mod round_trip;

@@ -20,3 +20,9 @@ pub const RETIRED_BIG_VALUES: usize = 10_000;
 
 /// Maximum length of a template name in lookups, in bytes.
 pub const TEMPLATE_NAME_BYTES_MAX: usize = 1024;
+
+/// Bytes that the results of a transaction can repeat, beyond the size of the distinct results.
+pub const TXN_REPEATED_BYTES_MAX: usize = 1 << 20;
+
+/// Size of a result of a transaction besides its contents, in bytes.
+pub const TXN_RESULT_BYTES: usize = 128;

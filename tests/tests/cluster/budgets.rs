@@ -203,3 +203,28 @@ fn unencrypted_gossip_is_refused_at_its_first_byte() {
     stream.write_all(&[9]).expect("the agent reads");
     assert!(!rest(&mut stream).is_empty(), "the agent waited for the frame");
 }
+
+#[test]
+fn a_transaction_cannot_multiply_its_results() {
+    let agent = server(&[]);
+    put(&agent, "tree/large", &vec![b'x'; 300_000]);
+    let operation = |verb: &str, key: &str| json!({"KV": {"Verb": verb, "Key": key}});
+    let send = |token: &str, first: &[serde_json::Value], repeated: serde_json::Value, times| {
+        let body = json!([first, &vec![repeated; times]].concat()).to_string();
+        agent.request("PUT", &format!("/v1/txn?token={token}"), body.as_bytes()).expect("a response")
+    };
+    let large = json!({"KV": {"Verb": "set", "Key": "new", "Value": "eHh4".repeat(100_000)}});
+    for (first, repeated) in [
+        (vec![], operation("get-tree", "tree/")),
+        (vec![], operation("get", "tree/large")),
+        (vec![operation("set", "new")], operation("get-or-empty", "tree/large")),
+        (vec![large], operation("get", "new")),
+    ] {
+        let response = send(ROOT, &first, repeated.clone(), 20);
+        assert_eq!(response.status, 409, "{repeated}");
+        assert!(response.text().contains("reads the same data too often"), "{}", response.text());
+    }
+    assert_eq!(agent.request("GET", &format!("/v1/kv/new?token={ROOT}"), b"").expect("a response").status, 404);
+    assert_eq!(send(ROOT, &[], operation("get-tree", "tree/"), 3).status, 200);
+    assert_eq!(send("", &[], operation("get-tree", "tree/"), 20).status, 200, "the size of a hidden value is not shown");
+}

@@ -29,6 +29,7 @@ mod recovery;
 mod replication;
 mod restore;
 mod secrets;
+mod server_identity;
 mod service_manager;
 mod snapshot_agent;
 mod stalls;

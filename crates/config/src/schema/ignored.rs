@@ -51,7 +51,7 @@ pub(super) static FOREIGN: &[Setting] = &[
     no_op("ports.proxy_max_port", Int, "0", "For managed proxies, which were removed in Consul 1.6."),
     no_op("performance.grpc_keepalive_interval", Duration, "\"30s\"", "Agents do not use gRPC between them."),
     no_op("performance.grpc_keepalive_timeout", Duration, "\"20s\"", "Agents do not use gRPC between them."),
-    no_op("xds", Any, "null", "Updates of Envoy proxies need no limit."),
+    no_effect("xds", Any, "null", "updates of Envoy proxies have no rate limit"),
     no_op("peering.test_allow_peer_registrations", Bool, "false", "Only used by Consul's own tests."),
     // Servers.
     no_op("autopilot.disable_upgrade_migration", Bool, "false", "There are no upgrade migrations."),
@@ -70,11 +70,11 @@ pub(super) static FOREIGN: &[Setting] = &[
     no_op("raft_logstore", Any, "{}", "There is one log store, and it verifies its entries."),
     no_op("raft_boltdb", Any, "{}", "There is one log store, and it verifies its entries."),
     no_op("limits.rpc_client_timeout", Duration, "\"60s\"", "Each request carries its own deadline."),
-    no_op(
+    no_effect(
         "server_rejoin_age_max",
         Duration,
         "\"168h\"",
-        "A server that was away for long catches up from the leader; nothing it holds comes back.",
+        "a server that was away for long catches up from the leader, and nothing that it holds comes back",
     ),
     no_effect("snapshot_agent", Any, "null", SNAPSHOT_AGENT),
     // Log, telemetry, web UI.
@@ -108,7 +108,7 @@ pub(super) static FOREIGN: &[Setting] = &[
     no_op("dns_config.prefer_namespace", Bool, "false", "Only Consul Enterprise has namespaces."),
     no_op("use_streaming_backend", Bool, "true", "There is one backend."),
     no_op("rpc.enable_streaming", Bool, "true", "There is one backend."),
-    no_op("cache", Any, "null", "The cache limits are fixed."),
+    no_effect("cache", Any, "null", "the cache limits are fixed; limits.rpc_rate limits the requests to the servers"),
     no_effect("locality", Any, "null", LOCALITY),
     refused("partition", Text, "\"default\"", ENTERPRISE),
     no_op("experiments", TextList, "[]", "There are no experiments."),

@@ -137,10 +137,15 @@ fn remove_hidden_imports(caller: &Caller, response: &mut Answer) {
 
 /// Removes transaction results that the caller cannot read.
 pub fn retain_visible_results(caller: &Caller, response: &mut TxnResponse) {
-    response.results.retain(|result| match result {
+    response.results.retain(|result| can_read_result(caller, result));
+}
+
+/// Returns whether the caller can read a result of a transaction.
+pub(crate) fn can_read_result(caller: &Caller, result: &TxnResult) -> bool {
+    match result {
         TxnResult::Kv(entry) => caller.allows(Key, &entry.key, Read),
         TxnResult::Node(node) => caller.allows(Node, &*node.node, Read),
         TxnResult::Service(service) => caller.allows(Service, &*service.service, Read),
         TxnResult::Check(check) => can_read_check(caller, check),
-    });
+    }
 }

@@ -254,7 +254,7 @@ fn rows(
             health::rows(instances(""), &health::InstanceSelection { tags, passing: *passing, meta, filter })
         }
         Query::Txn { operations } => match acl::check::txn_reads(caller, operations) {
-            refused if refused.errors.is_empty() => txn::read_txn(view, operations),
+            refused if refused.errors.is_empty() => txn::read_txn(view, caller, operations),
             refused => Answer::Txn(refused),
         },
         Query::Ui(query) => Answer::Document(ui::evaluate(view, caller, query, filter, datacenter)?),

@@ -7,14 +7,22 @@ use super::{Leading, catalog, kv};
 use crate::acl::{Caller, check, objects, rows};
 use crate::request::{Answer, RequestError};
 
-pub(super) fn read_txn(view: &View, operations: &[TxnRead]) -> Answer {
+pub(super) fn read_txn(view: &View, caller: &Caller, operations: &[TxnRead]) -> Answer {
     let mut response = TxnResponse::default();
     for (op_index, operation) in operations.iter().enumerate() {
         if let Err(error) = check_read(operation) {
             response.errors.push(TxnError { op_index, what: error.message });
         }
     }
+    if response.errors.is_empty() && operations.len() > 1 {
+        response.errors.extend(repetition(view, caller, operations.iter().cloned().map(TxnOp::Read)));
+    }
     Answer::Txn(if response.errors.is_empty() { view.read_txn(operations) } else { response })
+}
+
+/// Returns the error of a transaction with several reads if its results would repeat too much.
+fn repetition(view: &View, caller: &Caller, operations: impl Iterator<Item = TxnOp>) -> Option<TxnError> {
+    view.check_repetition(operations, |result| rows::can_read_result(caller, result)).err()
 }
 
 /// Authorizes and validates the operations and sets derived fields. Returns the response instead if there is nothing to
@@ -42,6 +50,9 @@ pub(super) fn prepare(
             refused.errors.extend(denied.map(|error| TxnError { op_index, what: error.message }));
         }
         refused.errors.sort_by_key(|error| error.op_index);
+    }
+    if refused.errors.is_empty() && prepared.iter().filter(|operation| matches!(operation, TxnOp::Read(_))).count() > 1 {
+        refused.errors.extend(repetition(view, caller, prepared.iter().cloned()));
     }
     if !refused.errors.is_empty() {
         return Err(refused);

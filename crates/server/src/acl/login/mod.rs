@@ -98,8 +98,8 @@ pub fn token(
         if !rules::selects(&kind, &rule.selector, identity)? {
             continue;
         }
-        // The names of services and nodes are lower case.
-        let value = |name: &str| identity.variables.get(name).map(|value| value.to_lowercase());
+        // The names of services and nodes are lower case. Only ASCII is folded: the Kelvin sign must not become a `k`.
+        let value = |name: &str| identity.variables.get(name).map(|value| value.to_ascii_lowercase());
         let text = rule.bind_vars.as_ref().map_or(&rule.bind_name, |variables| &variables.name);
         let name = bind_name::interpolate(text, &value);
         if matches!(&name, Err(bind_name::BindNameError::Variable { name, .. }) if kind.has_variable(name)) {
