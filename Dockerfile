@@ -5,18 +5,16 @@
 # them outside of the container instead, with its cache, and uses the last stage of this file.
 ARG RUST_IMAGE=docker.io/library/rust:1.95-slim-trixie
 FROM ${RUST_IMAGE} AS build
-# `--build-arg PROFILE=dist` makes the programs smaller and faster, and takes twice the time.
-ARG PROFILE=docker
 WORKDIR /concord
 COPY . .
 # With --target, the static linking applies to the programs and not to build scripts and macros, which cannot be static.
 RUN set -eu; \
     target=$(rustc -vV | sed -n 's/^host: //p'); \
-    export RUSTFLAGS="-C target-feature=+crt-static"; \
-    cargo build --locked --target "$target" --profile "$PROFILE" --package agent --bins; \
-    cargo build --locked --target "$target" --profile "$PROFILE" --package operator --bins; \
+    export RUSTFLAGS="-C target-feature=+crt-static --remap-path-prefix=$CARGO_HOME=/cargo"; \
+    cargo build --locked --target "$target" --release --package agent --bins; \
+    cargo build --locked --target "$target" --profile small --package operator --bins; \
     mkdir -p /dist/folders/data /dist/folders/config; \
-    cp "target/$target/$PROFILE/consul" "target/$target/$PROFILE/consul-operator" /dist/
+    cp "target/$target/release/consul" "target/$target/small/consul-operator" /dist/
 
 FROM scratch
 COPY --from=build /dist/consul /dist/consul-operator /bin/

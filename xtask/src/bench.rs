@@ -1,13 +1,15 @@
 //! `cargo xtask bench`: builds optimized programs, fetches the programs to compare with, runs the benchmarks and stores
 //! the results.
 //!
-//! The results are in `bench/results`. The table is also inserted into `docs/performance.md`, between two markers.
+//! The results are in `bench/results`. The main rows of the table are also inserted into `docs/performance.md`, between
+//! two markers.
 
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::architecture::Architecture;
 use crate::stage::Log;
 use crate::{go, image, mesh, tools};
 
@@ -16,6 +18,25 @@ const PROGRAMS: &[(&str, &str)] =
     &[("/usr/sbin/unbound", "unbound"), ("rsvg-convert", "librsvg2-bin"), ("taskset", "util-linux")];
 /// Markers around the table in the page.
 const MARKS: [&str; 2] = ["<!-- results -->\n", "<!-- end of results -->\n"];
+/// Rows of the table that the page shows.
+const PUBLISHED: &[&str] = &[
+    "what",
+    "start to leader, ms",
+    "put, 1 client, /s",
+    "put, 64 clients, /s",
+    "put, 64 clients, p99, ms",
+    "put to three servers, 64 clients, /s",
+    "get default, 64 clients, /s",
+    "get consistent, 64 clients, /s",
+    "register a new instance, 32 clients, /s",
+    "health of 1 instances, 64 clients, /s",
+    "health of 2000 instances, 16 clients, /s",
+    "DNS A of 1 instances, /s",
+    "wake 1000 watchers of 50 instances, p99, ms",
+    "memory after load, MB",
+    "restore, ms",
+    "leader killed: time until the next write, ms",
+];
 /// Argument of partial runs, whose results are not stored.
 const PARTIAL: &str = "--only=";
 
@@ -44,9 +65,10 @@ pub fn run(arguments: &[String]) -> Result<()> {
     let (oracle, etcd) = (tools::oracle()?, tools::cache()?.join("bin/etcd-v3.7.3/etcd"));
     go::build(&tools::root().join("bench/tools/etcd"), "go.etcd.io/etcd/server/v3", &[go::OPTIMIZED], &etcd)?;
     println!("building optimized programs");
-    let concord = image::build_agent()?;
+    let concord = image::build_agent(Architecture::host()?)?;
     // With the agent's package, Cargo selects the same features and reuses its libraries.
-    let built = image::build_static("build", "dist", ["--package=agent", "--package=bench", "--bin=bench"])?;
+    let built =
+        Architecture::host()?.build_static("release", &["--package=agent", "--package=bench", "--bin=bench"])?;
     let keep = !arguments.iter().any(|argument| argument.starts_with(PARTIAL) || argument.starts_with("--out="));
     let results = tools::root().join("bench/results");
     let envoy = mesh::envoy(&Log::create("bench")?)?;
@@ -72,9 +94,21 @@ pub fn run(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
+/// Returns the published rows of the table without the column of aims, and the text around it.
+fn main_rows(table: &str) -> String {
+    let shortened = |line: &str| match line.split('|').collect::<Vec<_>>()[..] {
+        ["", name, ref cells @ .., _aim, ""] => {
+            (name == "---" || PUBLISHED.contains(&name.trim())).then(|| format!("|{name}|{}|\n", cells.join("|")))
+        }
+        _ => Some(format!("{line}\n")),
+    };
+    table.lines().filter_map(shortened).collect()
+}
+
 /// Inserts the table into the page, between the markers.
 fn publish(table: &Path, page: &Path) -> Result<()> {
     let (table, text) = (std::fs::read_to_string(table)?, std::fs::read_to_string(page)?);
+    let table = main_rows(&table);
     let [begin, end] = MARKS;
     let (before, rest) = text.split_once(begin).with_context(|| format!("{} lacks {begin:?}", page.display()))?;
     let (_, after) = rest.split_once(end).with_context(|| format!("{} lacks {end:?}", page.display()))?;

@@ -1,8 +1,8 @@
 //! Downloads programs from conda-forge, on machines that have micromamba.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::shell::{command, run};
 use crate::tools;
@@ -34,4 +34,20 @@ pub fn download(packages: &[&str], programs: &[&str], target: &Path) -> Result<(
             .with_context(|| format!("the packages do not contain {name}"))?;
     }
     Ok(std::fs::rename(partial, target)?)
+}
+
+/// Returns a program from `PATH`, or else downloads its package (`NAME=VERSION`) into the cache.
+///
+/// # Errors
+/// Fails when the program is not installed and cannot be downloaded.
+pub fn program(name: &str, package: &str) -> Result<PathBuf> {
+    if tools::has_program(name) {
+        return Ok(name.into());
+    }
+    let dir = tools::cache()?.join("bin").join(format!("{name}-{}", package.rsplit('=').next().unwrap_or_default()));
+    if !dir.exists() {
+        ensure!(is_enabled(), "{name} is missing: install it, or install micromamba to have it downloaded");
+        download(&[package], &[name], &dir)?;
+    }
+    Ok(dir.join(name))
 }

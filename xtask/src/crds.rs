@@ -5,9 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 
-use crate::image;
 use crate::shell::{command, run};
-use crate::tools;
+use crate::{fields, image, tools};
 
 /// First line of each generated file.
 const NOTE: &str = "# Generated from the operator's Rust types by `cargo xtask crds`. Do not edit.\n";
@@ -50,7 +49,10 @@ fn files() -> Result<Vec<(PathBuf, String)>> {
         (root.join("charts/concord/files/rules.yaml"), operator(&["rules"])?),
         (root.join("operator.yaml"), operator(&["manifest", "--image", &image::name()])?),
     ];
-    for definition in operator(&["crds"])?.split("---\n").skip(1) {
+    let definitions = operator(&["crds"])?;
+    let definitions: Vec<&str> = definitions.split("---\n").skip(1).collect();
+    files.push((root.join("docs/resource-fields.md"), fields::page(&definitions)?));
+    for definition in definitions {
         let name =
             definition.lines().find_map(|line| line.strip_prefix("  name: ")).context("a definition has a name")?;
         let file = format!("{}.yaml", name.trim_end_matches(".concord.dev"));

@@ -1,20 +1,21 @@
 //! `cargo xtask image`: builds an image with both programs, linked statically.
 
-use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
+use crate::architecture::Architecture;
 use crate::kubernetes::images::{build_image, image_from_programs, make_dirs};
 use crate::progress::{long_step, step};
 use crate::shell::{command, run};
 use crate::stage::Log;
-use crate::{link_order, tools};
+use crate::tools;
 
 /// Repository of the image; the tag is the version of the workspace.
 pub const REPOSITORY: &str = "concord";
-const PROGRAMS: [&str; 2] = ["consul", "consul-operator"];
+/// Programs in the image.
+pub const PROGRAMS: [&str; 2] = ["consul", "consul-operator"];
 
 /// Returns the name of the image: `concord:<version>`.
 pub fn name() -> String {
@@ -51,7 +52,7 @@ pub fn run_command(arguments: &[String]) -> Result<()> {
 pub fn build() -> Result<()> {
     dist()?;
     let archive = archive();
-    step(&format!("image {}", name()), || build_image(&context()?, &name(), &archive))?;
+    step(&format!("image {}", name()), || build_image(&context(&dist_dir())?, &name(), &archive))?;
     let size = |path: &PathBuf| std::fs::metadata(path).map(|file| file.len()).unwrap_or_default();
     let sizes = PROGRAMS.map(|program| format!("{program} {}", megabytes(size(&dist_dir().join(program)))));
     let compressed = archive.with_extension("tar.gz");
@@ -80,8 +81,8 @@ pub fn build_for_tests(log: &Log) -> Result<PathBuf> {
 
 /// Builds the image with optimized programs, for measurements.
 pub fn build_for_measurements(log: &Log) -> Result<PathBuf> {
-    log.run(tools::cargo().args(["build", "--profile", "dist", "--package", "agent", "--package", "operator"]))?;
-    image_from_profile("dist")
+    log.run(tools::cargo().args(["build", "--release", "--package", "agent", "--package", "operator"]))?;
+    image_from_profile("release")
 }
 
 fn build_debug() -> Command {
@@ -125,7 +126,7 @@ fn compare() -> Result<()> {
     let mut sums = Vec::new();
     for name_of_try in ["one.tar", "two.tar"] {
         let archive = dir.path().join(name_of_try);
-        build_image(&context()?, &name(), &archive)?;
+        build_image(&context(&dist_dir())?, &name(), &archive)?;
         sums.push(sha256(&archive)?);
     }
     if sums[0] != sums[1] {
@@ -135,68 +136,46 @@ fn compare() -> Result<()> {
     Ok(())
 }
 
-fn megabytes(bytes: u64) -> String {
+/// Formats a size, such as `36.5 MB`.
+pub fn megabytes(bytes: u64) -> String {
     format!("{:.1} MB", bytes as f64 / 1e6)
 }
 
-/// Builds both programs with static linking and copies them to `dist/`.
+/// Builds both programs for this machine into `dist/`.
 fn dist() -> Result<()> {
-    build_agent()?;
-    let built = step("consul-operator (static)", || build_static("build", "small", ["--package=operator", "--bins"]))?;
-    std::fs::copy(built.join("consul-operator"), dist_dir().join("consul-operator"))?;
+    build_programs(Architecture::host()?, &dist_dir())
+}
+
+/// Builds both programs with static linking and copies them to a directory.
+pub fn build_programs(architecture: Architecture, dir: &Path) -> Result<()> {
+    std::fs::create_dir_all(dir)?;
+    std::fs::copy(build_agent(architecture)?, dir.join("consul"))?;
+    let built = long_step(&format!("consul-operator (static, {architecture})"), 12, || {
+        architecture.build_static("small", &["--package=operator", "--bins"])
+    })?;
+    std::fs::copy(built.join("consul-operator"), dir.join("consul-operator"))?;
     Ok(())
 }
 
-/// Builds `dist/consul`, the program that is shipped and measured. Returns its path.
-pub fn build_agent() -> Result<PathBuf> {
-    make_dirs(&dist_dir())?;
-    let arguments =
-        ["--package=agent", "--bin=consul", "--"].map(str::to_owned).into_iter().chain(link_order::compiler_flags());
-    let built = long_step("consul (static)", 20, || build_static("rustc", "dist", arguments))?;
-    let program = dist_dir().join("consul");
-    long_step("order the functions of consul", 1, || link_order::relink(&built.join("consul"), &program))?;
-    Ok(program)
-}
-
-/// Runs a Cargo command with static linking. Returns the directory of the programs.
-pub fn build_static(verb: &str, profile: &str, arguments: impl IntoIterator<Item: AsRef<OsStr>>) -> Result<PathBuf> {
-    let target = host()?;
-    let mut cargo = tools::cargo();
-    // With `--target`, the flags apply to the programs but not to build scripts and macros, which cannot be static.
-    cargo.args([verb, "--profile", profile, "--target", &target]).env("RUSTFLAGS", flags()?);
-    run(cargo.args(arguments))?;
-    Ok(tools::target_dir().join(target).join(profile))
-}
-
-/// Returns the compiler flags for static linking. They remove local paths, so that builds are reproducible.
-fn flags() -> Result<String> {
-    let home = std::env::var("CARGO_HOME").or_else(|_| std::env::var("HOME").map(|home| format!("{home}/.cargo")))?;
-    let root = tools::root();
-    Ok(format!(
-        "-C target-feature=+crt-static --remap-path-prefix={}=/concord --remap-path-prefix={home}=/cargo",
-        root.display()
-    ))
+/// Builds the `consul` that is shipped and measured. Returns its path.
+pub fn build_agent(architecture: Architecture) -> Result<PathBuf> {
+    long_step(&format!("consul (static, {architecture})"), 20, || {
+        Ok(architecture.build_static("release", &["--package=agent", "--bins"])?.join("consul"))
+    })
 }
 
 fn dist_dir() -> PathBuf {
     tools::root().join("dist")
 }
 
-/// Creates a build context that only contains the files that the last stage copies.
-fn context() -> Result<PathBuf> {
+/// Creates a build context that only contains what the last stage copies, with the programs from a directory.
+pub fn context(programs: &Path) -> Result<PathBuf> {
     let dir = tools::target_dir().join("image/context");
     let dist = dir.join("dist");
     make_dirs(&dist)?;
     std::fs::write(dir.join("Dockerfile"), last_stage()?)?;
     for program in PROGRAMS {
-        std::fs::copy(dist_dir().join(program), dist.join(program))?;
+        std::fs::copy(programs.join(program), dist.join(program))?;
     }
     Ok(dir)
-}
-
-/// Returns the target triple of this machine.
-fn host() -> Result<String> {
-    let version = run(&mut command("rustc", ["-vV"]))?;
-    let host = version.lines().find_map(|line| line.strip_prefix("host: "));
-    host.map(str::to_owned).context("rustc -vV prints no host")
 }

@@ -24,7 +24,7 @@ pub fn stage(log: &Log) -> Result<()> {
 /// Runs the command. `--record` stores the counts; `--release` measures an optimized build without comparing.
 pub fn run_command(arguments: &[String]) -> Result<()> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let (profile, dir) = if arguments == ["--release"] { ("dist", "dist") } else { ("dev", "debug") };
+    let (profile, dir) = if arguments == ["--release"] { ("release", "release") } else { ("dev", "debug") };
     let build = ["build", "--workspace", "--bin", "paths", "--profile", profile];
     match arguments.as_slice() {
         [] | ["--record"] | ["--release"] => tools::run(tools::cargo().args(build))?,

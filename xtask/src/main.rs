@@ -1,6 +1,8 @@
 //! Development commands of the project: `cargo xtask COMMAND`. They start other programs and edit files; this crate
 //! contains no product code.
 
+mod alerts;
+mod architecture;
 mod attacks;
 mod bench;
 mod clients;
@@ -9,6 +11,7 @@ mod crds;
 mod down;
 mod failures;
 mod faults;
+mod fields;
 mod fuzz;
 mod go;
 mod go_client;
@@ -16,7 +19,6 @@ mod image;
 mod instructions;
 mod kind;
 mod kubernetes;
-mod link_order;
 mod mesh;
 mod mutants;
 mod operator;
@@ -24,8 +26,10 @@ mod parallel;
 mod programs;
 mod progress;
 mod reference;
+mod release;
 mod shell;
 mod simulate;
+mod site;
 mod soak;
 mod stage;
 mod stage_times;
@@ -54,14 +58,18 @@ Commands:
   image             Build the container image
                       --dist-only     only build the static programs, into dist/
                       --reproducible  build the image twice and compare
+  release           Build all artifacts of a release into target/release-files; see --help
+  site              Build the documentation as a site with search into target/site
+  audit             Check dependencies for advisories, and the workflows for mistakes
 
 Generated files:
-  crds              Generate the resource definitions and operator.yaml; --check only compares
+  crds              Generate the resource definitions, their reference and operator.yaml; --check only compares
   reference         Generate docs/configuration.md from the schema; --check only compares
   ui                Build the web UI into ui/dist and its screenshots into docs/ui
   sbom              Write a software bill of materials (CycloneDX) into target/sbom
 
 Long tests and measurements:
+  alerts            Test the alerting rules with promtool, and with a real Prometheus and three servers
   attacks           Measure what callers without credentials can cause on each port, or on --ports=N,N
   bench             Compare performance with Consul, etcd and Unbound; see --help
   compare [mesh]    Compare server failures on Kubernetes with Consul, or the node proxies with Envoy
@@ -84,6 +92,10 @@ fn main() -> ExitCode {
         "up" => up::run_command(&rest),
         "down" => down::run(),
         "image" => image::run_command(&rest),
+        "release" => release::run_command(&rest),
+        "site" => site::build().map(|dir| println!("  {}", dir.join("index.html").display())),
+        "audit" => supply_chain::audit(),
+        "alerts" => alerts::run_command(),
         "crds" => crds::run_command(&rest),
         "programs" => programs::run_command(&rest),
         "reference" => reference::run_command(&rest),

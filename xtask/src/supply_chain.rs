@@ -1,15 +1,17 @@
 //! Supply chain checks: licenses and sources of all dependencies are compared with `deny.toml`, and an SBOM is written.
 //!
-//! If `cargo deny check` is installed, it uses the same file and also checks for published vulnerabilities.
+//! `cargo xtask audit` runs `cargo deny` with the same file, which also checks for published vulnerabilities.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::{Value, json};
 
+use crate::progress::step;
+use crate::shell::{command, run};
 use crate::stage::Log;
-use crate::tools;
+use crate::{conda, tools};
 
 /// Packages of the programs.
 const PROGRAMS: [&str; 2] = ["agent", "operator"];
@@ -33,15 +35,31 @@ pub fn stage(log: &Log) -> Result<()> {
     Ok(())
 }
 
+/// Runs `cargo xtask audit`. It downloads the database of advisories, so it is not a stage of the tests.
+pub fn audit() -> Result<()> {
+    let (actionlint, deny) =
+        (conda::program("actionlint", "actionlint=1.7.12")?, conda::program("cargo-deny", "cargo-deny=0.19.0")?);
+    step("workflows", || run(command(actionlint, ["-oneline"]).current_dir(tools::root())))?;
+    for check in ["licenses", "bans", "sources", "advisories"] {
+        step(check, || run(command(&deny, ["check", check]).current_dir(tools::root())))?;
+    }
+    Ok(())
+}
+
 /// Runs `cargo xtask sbom`: writes `target/sbom/PROGRAM.cdx.json`.
 pub fn write_bills() -> Result<()> {
-    let packages = packages()?;
     let dir = tools::target_dir().join("sbom");
-    std::fs::create_dir_all(&dir)?;
+    write_bills_into(&dir)?;
+    println!("  {}", dir.display());
+    Ok(())
+}
+
+/// Writes `PROGRAM.cdx.json` for each program into a directory.
+pub fn write_bills_into(dir: &Path) -> Result<()> {
+    let packages = packages()?;
+    std::fs::create_dir_all(dir)?;
     for program in PROGRAMS {
-        let path: PathBuf = dir.join(format!("{program}.cdx.json"));
-        std::fs::write(&path, bill(&packages, program)?)?;
-        println!("  {}", path.display());
+        std::fs::write(dir.join(format!("{program}.cdx.json")), bill(&packages, program)?)?;
     }
     Ok(())
 }

@@ -67,6 +67,9 @@ pub fn run(names: &[String]) -> Result<()> {
         bail!("unknown stage {unknown:?}; the stages are {}", known.join(", "));
     }
     let started = Instant::now();
+    if names.is_empty() {
+        println!("running {} stages, which takes 35 minutes or more on two cores: {}", known.len(), known.join(", "));
+    }
     tools::install_packages(PROGRAMS)?;
     let mut outcomes = run_stages(ALONE, names)?;
     let (first, second) = parallel::join(|| run_stages(ON_LOOPBACK, names), || run_stages(IN_NAMESPACES, names));

@@ -3,6 +3,7 @@
 mod cycles;
 mod dependencies;
 mod documents;
+mod links;
 mod sizes;
 mod sources;
 
@@ -17,6 +18,7 @@ pub fn run() -> Result<()> {
     violations.extend(sources::check()?);
     violations.extend(cycles::check()?);
     violations.extend(documents::check()?);
+    violations.extend(links::check()?);
     violations.extend(sizes::check()?);
     if violations.is_empty() {
         return Ok(());

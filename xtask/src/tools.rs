@@ -185,8 +185,11 @@ pub fn oracle() -> Result<PathBuf> {
     Ok(program)
 }
 
-/// Returns the mirror that apt uses on this machine.
+/// Returns the mirror in `DEBIAN_MIRROR`, or else the one that apt uses on this machine.
 fn debian_mirror() -> Result<String> {
+    if let Some(mirror) = std::env::var("DEBIAN_MIRROR").ok().filter(|mirror| !mirror.is_empty()) {
+        return Ok(mirror);
+    }
     let mut texts = vec![std::fs::read_to_string("/etc/apt/sources.list").unwrap_or_default()];
     if let Ok(entries) = std::fs::read_dir("/etc/apt/sources.list.d") {
         texts.extend(entries.filter_map(|entry| std::fs::read_to_string(entry.ok()?.path()).ok()));
@@ -196,5 +199,5 @@ fn debian_mirror() -> Result<String> {
         .flat_map(|text| text.split_whitespace())
         .find(|word| word.starts_with("http") && word.trim_end_matches('/').ends_with("/debian"))
         .map(str::to_owned)
-        .context("apt's sources contain no Debian mirror, so Consul 1.8.7 cannot be fetched for comparison")
+        .context("apt's sources contain no Debian mirror, so Consul 1.8.7 cannot be fetched; set DEBIAN_MIRROR")
 }

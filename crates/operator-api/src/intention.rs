@@ -18,7 +18,7 @@ use crate::{ClusterRef, DeclaredStatus, SyncOptions, rules};
     derive = "PartialEq",
     category = "consul",
     cel,
-    doc = "Who may call whom in the mesh.",
+    doc = "Permission for calls between services in the mesh.",
     printcolumn = r#"{"name": "Source", "type": "string", "jsonPath": ".spec.source"}"#,
     printcolumn = r#"{"name": "Destination", "type": "string", "jsonPath": ".spec.destination"}"#,
     printcolumn = r#"{"name": "Action", "type": "string", "jsonPath": ".spec.action"}"#,

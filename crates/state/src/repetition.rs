@@ -61,7 +61,7 @@ fn address(result: &TxnResult) -> usize {
 
 fn size(result: &TxnResult) -> usize {
     match result {
-        TxnResult::Kv(entry) => entry.key.as_bytes().len() + entry.value.len(),
+        TxnResult::Kv(entry) => entry.key.as_bytes().len() + entry.value.0.len(),
         TxnResult::Node(_) | TxnResult::Service(_) | TxnResult::Check(_) => {
             rmp_serde::to_vec(result).map_or(0, |bytes| bytes.len())
         }

@@ -226,5 +226,9 @@ fn a_transaction_cannot_multiply_its_results() {
     }
     assert_eq!(agent.request("GET", &format!("/v1/kv/new?token={ROOT}"), b"").expect("a response").status, 404);
     assert_eq!(send(ROOT, &[], operation("get-tree", "tree/"), 3).status, 200);
-    assert_eq!(send("", &[], operation("get-tree", "tree/"), 20).status, 200, "the size of a hidden value is not shown");
+    assert_eq!(
+        send("", &[], operation("get-tree", "tree/"), 20).status,
+        200,
+        "the size of a hidden value is not shown"
+    );
 }

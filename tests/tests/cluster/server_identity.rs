@@ -52,29 +52,39 @@ fn rpc(
     (response[1] == 0).then_some(stream)
 }
 
-/// Has `dc2` sign a certificate for a gateway whose host name covers the servers of `dc1`.
-fn wildcard_certificate(authority: &TestCa, dc2: &Agent) -> Identity {
+/// Adds a gateway whose host name covers the servers of `dc1`.
+fn add_gateway(dc2: &Agent) {
     let listener = json!({"Port": 8080, "Protocol": "http", "Services": [{"Name": "web", "Hosts": [WILDCARD]}]});
     let gateway = json!({"Kind": "ingress-gateway", "Name": "in", "TLS": {"Enabled": true}, "Listeners": [listener]});
-    dc2.put_with_retry("/v1/config", &json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http"}).to_string());
+    dc2.put_with_retry(
+        "/v1/config",
+        &json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http"}).to_string(),
+    );
     dc2.put_with_retry("/v1/config", &gateway.to_string());
+}
+
+/// Has `dc2` sign a certificate with these host names for the gateway; `None` if it refuses the names.
+fn certificate(authority: &TestCa, dc2: &Agent, names: &[String]) -> Option<Identity> {
     let key = KeyPair::generate().expect("a key");
     let chain = eventually("a certificate of dc2", TIMEOUT, || {
         let roots = dc2.request("GET", "/v1/connect/ca/roots", b"")?;
         let domain = (roots.status == 200).then(|| roots.json()["TrustDomain"].clone()).ok_or_else(|| roots.text())?;
         let uri = format!("spiffe://{}/ns/default/dc/dc2/svc/in", domain.as_str().unwrap_or_default());
-        let mut params = CertificateParams::new([WILDCARD.to_owned()]).expect("a name");
+        let mut params = CertificateParams::new(names).expect("a name");
         params.subject_alt_names.push(SanType::URI(uri.try_into().expect("ASCII")));
         let request = params.serialize_request(&key).and_then(|request| request.pem()).expect("a request");
         let mut stream = rpc(authority, dc2, &issued(authority, "client"), REQUESTS).ok_or("refused")?;
         let sign = wire::request("", &json!({"Cluster": {"SignCertificate": {"request": request}}}));
         stream.write_all(&wire::call(0, &sign)).map_err(|error| error.to_string())?;
         let (_, text) = wire::response(&mut stream).map_err(|error| error.to_string())?;
+        if text.contains("must not have the name of a server") {
+            return Ok(None);
+        }
         let start = text.find("{\"").ok_or_else(|| text.clone())?;
         let signed: Value = serde_json::from_str(&text[start..]).map_err(|_| text.clone())?;
-        signed["CertPEM"].as_str().map(str::to_owned).ok_or(text)
-    });
-    Identity { chain, key: key.serialize_pem() }
+        signed["CertPEM"].as_str().map(|pem| Some(pem.to_owned())).ok_or(text)
+    })?;
+    Some(Identity { chain, key: key.serialize_pem() })
 }
 
 #[test]
@@ -85,10 +95,14 @@ fn a_service_of_another_datacenter_cannot_act_as_a_server() {
     let config = format!("-hcl={} {SETTINGS}", authority.config("server"));
     let datacenters = Datacenters::start(&Program::ours(), &[1, 1], &[&config]);
     let (dc1, dc2) = (datacenters.server(1), datacenters.server(2));
-    let service = wildcard_certificate(&authority, dc2);
+    add_gateway(dc2);
+    let wildcard = certificate(&authority, dc2, &[WILDCARD.to_owned()]);
+    let is_signed = wildcard.is_some();
+    let service = wildcard.or_else(|| certificate(&authority, dc2, &[])).expect("a certificate without host names");
     eventually("dc1 to trust the root of the mesh", TIMEOUT, || {
         rpc(&authority, dc1, &service, REQUESTS).map(drop).ok_or_else(|| dc1.log())
     });
     assert!(rpc(&authority, dc1, &issued(&authority, "server"), HEARTBEATS).is_some());
     assert!(rpc(&authority, dc1, &service, HEARTBEATS).is_none(), "the service was accepted as a server");
+    assert!(!is_signed, "dc2 signed the name of a server");
 }

@@ -51,7 +51,8 @@ pub(super) fn prepare(
         }
         refused.errors.sort_by_key(|error| error.op_index);
     }
-    if refused.errors.is_empty() && prepared.iter().filter(|operation| matches!(operation, TxnOp::Read(_))).count() > 1 {
+    if refused.errors.is_empty() && prepared.iter().filter(|operation| matches!(operation, TxnOp::Read(_))).count() > 1
+    {
         refused.errors.extend(repetition(view, caller, prepared.iter().cloned()));
     }
     if !refused.errors.is_empty() {

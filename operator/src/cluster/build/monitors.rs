@@ -6,6 +6,10 @@ use serde_json::{Value, json};
 
 /// API version of the Prometheus operator's kinds.
 pub const API_VERSION: &str = "monitoring.coreos.com/v1";
+/// Alerting rules for plain machines.
+const ALERTS: &str = include_str!("../../../../packaging/prometheus/alerts.yaml");
+/// Selector of the servers in [`ALERTS`].
+const ALERTS_SELECTOR: &str = "job=\"consul-servers\"";
 /// Scrape interval.
 const INTERVAL: &str = "30s";
 
@@ -33,43 +37,19 @@ pub fn service_monitor(names: &Names, spec: &ConsulClusterSpec) -> Value {
     })
 }
 
-/// Returns the alerting rules of the cluster.
+/// Returns the alerting rules of the cluster: those for plain machines, with a selector for its servers.
 pub fn rules(names: &Names) -> Value {
     let selector = format!("namespace=\"{}\",service=\"{}\"", names.namespace, names.server());
-    let rule = |alert: &str, expression: String, wait: &str, severity: &str, summary: &str| {
-        json!({
-            "alert": alert,
-            "expr": expression,
-            "for": wait,
-            "labels": {"severity": severity, "cluster": names.cluster},
-            "annotations": {"summary": summary},
-        })
-    };
+    let file: Value =
+        serde_yaml::from_str(&ALERTS.replace(ALERTS_SELECTOR, &selector)).expect("the tests read this file");
+    let mut rules = file["groups"][0]["rules"].clone();
+    for rule in rules.as_array_mut().into_iter().flatten() {
+        rule["labels"]["cluster"] = json!(names.cluster);
+    }
     json!({
         "apiVersion": API_VERSION,
         "kind": "PrometheusRule",
         "metadata": {"name": names.server(), "labels": names.labels("server")},
-        "spec": {"groups": [{"name": format!("{}.{}", names.namespace, names.cluster), "rules": [
-            rule(
-                "ConsulNoLeader",
-                format!("absent(consul_autopilot_healthy{{{selector}}})"),
-                "1m", "critical", "No server leads: nothing can be written.",
-            ),
-            rule(
-                "ConsulServerDown",
-                format!("up{{{selector}}} == 0"),
-                "5m", "warning", "A server does not answer.",
-            ),
-            rule(
-                "ConsulServersUnhealthy",
-                format!("min(consul_autopilot_healthy{{{selector}}}) == 0"),
-                "10m", "warning", "A server is not healthy: one more failure may stop the cluster.",
-            ),
-            rule(
-                "ConsulCertificateExpires",
-                format!("min(consul_agent_tls_cert_expiry{{{selector}}}) < 7 * 24 * 3600"),
-                "1h", "warning", "A certificate ends within a week and was not renewed.",
-            ),
-        ]}]},
+        "spec": {"groups": [{"name": format!("{}.{}", names.namespace, names.cluster), "rules": rules}]},
     })
 }

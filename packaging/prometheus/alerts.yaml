@@ -1,0 +1,49 @@
+# Alerting rules for the servers of one cluster, scraped as the job consul-servers. docs/alerts.md describes the setup.
+# On Kubernetes, the operator installs the same rules.
+groups:
+  - name: consul
+    rules:
+      - alert: ConsulNoLeader
+        expr: absent(consul_server_isLeader{job="consul-servers"} == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster has no leader, so writes fail.
+          runbook: docs/alerts.md#consulnoleader
+      - alert: ConsulServerDown
+        expr: up{job="consul-servers"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A server does not respond.
+          runbook: docs/alerts.md#consulserverdown
+      - alert: ConsulServersUnhealthy
+        expr: min(consul_autopilot_healthy{job="consul-servers"}) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A server is unhealthy. Another failure may stop the cluster.
+          runbook: docs/alerts.md#consulserversunhealthy
+      - alert: ConsulCertificateExpires
+        expr: min(consul_agent_tls_cert_expiry{job="consul-servers"}) < 7 * 24 * 3600
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate of a server expires within a week.
+          runbook: docs/alerts.md#consulcertificateexpires
+      - alert: ConsulDiskFull
+        expr: consul_raft_storage_full{job="consul-servers"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The disk of a server is full, so it accepts no writes.
+          runbook: docs/alerts.md#consuldiskfull
+      - alert: ConsulStorageDamaged
+        # Unlike increase(), this also sees damage that a server counted at its start, before the first scrape.
+        expr: >-
+          consul_raft_storage_damaged{job="consul-servers"} > 0
+          unless consul_raft_storage_damaged{job="consul-servers"} == consul_raft_storage_damaged{job="consul-servers"} offset 1h
+        labels: {severity: warning}
+        annotations:
+          summary: A server found damaged files in the last hour.
+          runbook: docs/alerts.md#consulstoragedamaged
