@@ -33,7 +33,7 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Who may call whom in the mesh.
+        description: Permission for calls between services in the mesh.
         properties:
           spec:
             description: Intention between two services.
