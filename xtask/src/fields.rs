@@ -30,6 +30,10 @@ pub fn page(definitions: &[&str]) -> Result<String> {
 
 fn write_fields(page: &mut String, prefix: &str, object: &Value) -> Result<()> {
     for (name, field) in object["properties"].as_object().into_iter().flatten() {
+        // Only in the schema so that a rule can forbid them, such as the reserved keys of `extraConfig`.
+        if field["description"].is_null() && prefix.ends_with("extraConfig.") {
+            continue;
+        }
         let is_required = object["required"].as_array().is_some_and(|names| names.iter().any(|it| it == name));
         let default = match &field["default"] {
             _ if is_required => "required".to_owned(),

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 
 /// Help text.
 pub const USAGE: &str = "\
@@ -11,20 +11,22 @@ Usage: kubectl consul COMMAND [OPTION...] [ARGUMENT]
 Manages a ConsulCluster.
 
 Commands:
-  status                    How the cluster and each of its servers is
-  peers                     The servers' own configuration: who votes, who leads
-  calls                     Calls between services of the mesh, and why some are denied
+  status                    Show the state of the cluster and its servers
+  peers                     List the servers in the Raft configuration
+  calls                     List calls between services of the mesh, and why some are denied
   snapshot FILE             Save the whole state to a file
   restore FILE              Replace the whole state by that of a file; needs --confirm=CLUSTER
   restart [SERVER]          Restart one server, or all, one at a time and the leader last
-  transfer-leader [SERVER]  Hand leadership to a server, or to the best one
-  report FOLDER             Write what helps to find a fault into a new folder; no secrets
+  transfer-leader [SERVER]  Transfer leadership to a server, or to the most suitable one
+  report FOLDER             Write diagnostics without secrets into a new folder
+  convert FILE...           Print resources for the Helm values and resources of consul-k8s; - reads stdin
 
 Options:
   --cluster=NAME            The ConsulCluster; needed when there are several
   --confirm=NAME            The cluster's name once more, for restore
   --context=NAME            Context of the kubeconfig
   --namespace=NAME, -n NAME Default: the context's
+  --partial                 Let convert continue without the security settings that it cannot convert
 
 CONSUL_HTTP_TOKEN is the access token; default: the cluster's management token, if you may read its Secret.
 ";
@@ -50,6 +52,13 @@ pub enum Command {
     TransferLeader(Option<String>),
     /// Write a diagnostic report to a directory.
     Report(PathBuf),
+    /// Convert files of consul-k8s.
+    Convert {
+        /// Paths; `-` is stdin.
+        files: Vec<String>,
+        /// Continues if a setting that protects the cluster is lost.
+        is_partial: bool,
+    },
 }
 
 /// A command and its target.
@@ -71,10 +80,10 @@ pub struct Arguments {
 /// Fails when an argument is invalid.
 pub fn parse(words: &[String]) -> Result<Arguments> {
     let (mut cluster, mut context, mut namespace, mut confirm) = (None, None, None, None);
-    let mut plain = Vec::new();
+    let (mut plain, mut is_partial) = (Vec::new(), false);
     let mut words = words.iter();
     while let Some(word) = words.next() {
-        if !word.starts_with('-') {
+        if !word.starts_with('-') || word == "-" {
             plain.push(word.clone());
             continue;
         }
@@ -85,6 +94,10 @@ pub fn parse(words: &[String]) -> Result<Arguments> {
         let target = match name {
             "--help" | "-h" => {
                 return Ok(Arguments { command: Command::Help, cluster, context, namespace });
+            }
+            "--partial" if value.is_none() => {
+                is_partial = true;
+                continue;
             }
             "--cluster" => &mut cluster,
             "--confirm" => &mut confirm,
@@ -97,9 +110,15 @@ pub fn parse(words: &[String]) -> Result<Arguments> {
     }
     let mut plain = plain.into_iter();
     let name = plain.next().unwrap_or_else(|| "help".to_owned());
+    if name == "convert" {
+        ensure!(plain.len() > 0, "convert needs a FILE\n\n{USAGE}");
+        let command = Command::Convert { files: plain.collect(), is_partial };
+        return Ok(Arguments { command, cluster, context, namespace });
+    }
+    ensure!(!is_partial, "only convert has the option --partial");
     let argument = plain.next();
     if let Some(more) = plain.next() {
-        bail!("{more:?} is one argument too many\n\n{USAGE}");
+        bail!("unexpected argument {more:?}\n\n{USAGE}");
     }
     let needed = |what: &str| match &argument {
         Some(argument) => Ok(PathBuf::from(argument)),
@@ -148,7 +167,7 @@ mod tests {
         assert!(problem("explode").contains("explode"));
         assert!(problem("status --force").contains("--force"));
         assert!(problem("status x").contains("--cluster=NAME"));
-        assert!(problem("restart a b").contains("too many"));
+        assert!(problem("restart a b").contains("unexpected argument"));
         assert!(problem("peers -n").contains("needs a value"));
     }
 }

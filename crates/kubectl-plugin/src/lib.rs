@@ -6,6 +6,7 @@
 mod arguments;
 mod calls;
 mod cluster;
+mod convert;
 mod report;
 mod show;
 
@@ -23,20 +24,22 @@ pub const NAME: &str = "kubectl-consul";
 /// Returns a message for the user, with instructions.
 pub async fn run(words: &[String]) -> Result<String> {
     let arguments = parse(words)?;
-    if arguments.command == Command::Help {
-        return Ok(USAGE.to_owned());
-    }
-    let cluster = Cluster::find(&arguments).await?;
+    let find = || Box::pin(Cluster::find(&arguments));
     match &arguments.command {
         Command::Help => Ok(USAGE.to_owned()),
-        Command::Status => Ok(show::status(&cluster.resource)),
-        Command::Peers => Ok(show::peers(&cluster.raft().await?)),
-        Command::Calls => calls::show(&cluster).await,
+        Command::Convert { files, is_partial } => {
+            let files = files.iter().map(|name| read(name)).collect::<Result<Vec<_>>>()?;
+            convert::convert(&files, arguments.cluster.as_deref(), *is_partial)
+        }
+        Command::Status => Ok(show::status(&find().await?.resource)),
+        Command::Peers => Ok(show::peers(&find().await?.raft().await?)),
+        Command::Calls => calls::show(&find().await?).await,
         Command::Snapshot(file) => {
-            let bytes = cluster.save(file).await?;
+            let bytes = find().await?.save(file).await?;
             Ok(format!("Saved {bytes} bytes to {}\n", file.display()))
         }
         Command::Restore(file, confirm) => {
+            let cluster = find().await?;
             if *confirm != cluster.name {
                 bail!("this replaces the complete state of {0}; to continue, add --confirm={0}", cluster.name);
             }
@@ -44,8 +47,14 @@ pub async fn run(words: &[String]) -> Result<String> {
             cluster.restore(archive).await?;
             Ok(format!("Restored {} from {}\n", cluster.name, file.display()))
         }
-        Command::Restart(target) => cluster.operate("Restart", target.as_deref()).await,
-        Command::TransferLeader(target) => cluster.operate("TransferLeader", target.as_deref()).await,
-        Command::Report(dir) => report::write(&cluster, dir).await,
+        Command::Restart(target) => find().await?.operate("Restart", target.as_deref()).await,
+        Command::TransferLeader(target) => find().await?.operate("TransferLeader", target.as_deref()).await,
+        Command::Report(dir) => report::write(&find().await?, dir).await,
     }
+}
+
+/// Returns the name and the text of a file, or of stdin for `-`.
+fn read(name: &str) -> Result<(String, String)> {
+    let text = if name == "-" { std::io::read_to_string(std::io::stdin()) } else { std::fs::read_to_string(name) };
+    Ok((name.to_owned(), text.with_context(|| format!("cannot read {name}"))?))
 }

@@ -151,7 +151,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("sidecar-injector", &["client", "kubernetes-catalog", "model"]),
     ("operator-access", &["operator-api"]),
-    ("kubectl-plugin", &["model", "operator-api"]),
+    ("kubectl-plugin", &["config", "model", "operator-api"]),
     ("kubernetes-catalog", &["model", "operator-api"]),
     ("telemetry", &["client", "config", "model"]),
     ("xtask", &["config"]),
