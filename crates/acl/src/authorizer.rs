@@ -271,6 +271,16 @@ mod tests {
     }
 
     #[test]
+    fn some_names_and_all_names_are_told_apart() {
+        let one = authorizer(&[r#"service "web" { policy = "write" intentions = "write" }"#], Default::Deny);
+        assert!(one.allows_some(Resource::Service, Level::Write) && !one.allows_some(Resource::Node, Level::Read));
+        assert!(!one.allows(Resource::Intention, "*", Level::Write) && !one.allows_by_default());
+        let most = authorizer(&[r#"service "web" { policy = "deny" }"#], Default::Allow);
+        assert!(most.allows_some(Resource::Service, Level::Write) && most.allows_by_default());
+        assert!(!most.allows(Resource::Intention, "*", Level::Write));
+    }
+
+    #[test]
     fn exact_before_longest_prefix_before_default() {
         let rules =
             r#"key_prefix "" { policy = "read" } key_prefix "a/" { policy = "write" } key "a/b" { policy = "deny" }"#;

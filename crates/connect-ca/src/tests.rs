@@ -297,3 +297,64 @@ fn a_datacenter_changes_between_primary_and_secondary() {
     assert!(ca.active_root().is_some_and(|root| root.id != before.roots[0].id && root.id != first.roots[0].id));
     assert!(sign(&ca, &service(&ca, "web"), &[]).is_ok());
 }
+
+fn der(pem: &str) -> Vec<u8> {
+    x509_parser::pem::parse_x509_pem(pem.as_bytes()).expect("PEM").1.contents
+}
+
+/// Returns the start and the end of the validity in seconds since 1970, and the serial number.
+fn validity_and_serial(pem: &str) -> (i64, i64, String) {
+    let der = der(pem);
+    let (_, certificate) = x509_parser::parse_x509_certificate(&der).expect("a certificate");
+    let validity = certificate.validity();
+    (validity.not_before.timestamp(), validity.not_after.timestamp(), certificate.raw_serial_as_string())
+}
+
+#[test]
+fn certificates_have_their_validity_and_a_positive_serial_number() {
+    let (_, ca) = begin();
+    let (start, life, serial) = (2_000_000_000, 72 * 3600, 0x8000_0000_0000_0102);
+    let now = SystemTime::UNIX_EPOCH + Duration::from_secs(start);
+    let (start, expected_serial) = (i64::try_from(start).unwrap(), "40:00:00:00:00:00:00:81".to_owned());
+    let (_, request) = new_request(&service(&ca, "web"), &[], &[]).unwrap();
+    let signing = Signing { datacenter: "dc1", gateway: None, serial, index: 9, now };
+    let leaf = SigningRequest::read(&request).unwrap().sign(&ca, &signing).unwrap();
+    assert_eq!(validity_and_serial(&leaf.cert_pem), (start - 60, start - 60 + life, expected_serial.clone()));
+    assert_eq!((&*leaf.valid_after, &*leaf.valid_before), ("2033-05-18T03:32:20Z", "2033-05-21T03:32:20Z"));
+    assert_eq!((&leaf.serial_number, leaf.create_index, leaf.modify_index), (&expected_serial, 9, 9));
+    let server = server_certificate(&ca, "server.dc1.peering.x.consul", serial, now).unwrap();
+    assert_eq!(validity_and_serial(&server.chain_pem), (start - 60, start + life, expected_serial));
+    assert_eq!(server.renew_at, now + DAY * 3 / 2);
+    assert!(Identity::is_in(&der(&leaf.cert_pem)) && !Identity::is_in(&der(&server.chain_pem)));
+}
+
+#[test]
+fn only_agents_get_addresses_and_gateways_get_their_hosts() {
+    let (_, ca) = begin();
+    let agent = Identity::Agent { trust_domain: ca.trust_domain(), datacenter: "dc1".into(), name: "n1".into() };
+    for (identity, expected) in [(agent, 3), (service(&ca, "edge"), 2)] {
+        let der = der(&sign(&ca, &identity, &["shop.example.com"]).unwrap().cert_pem);
+        let (_, certificate) = x509_parser::parse_x509_certificate(&der).unwrap();
+        let names = &certificate.subject_alternative_name().unwrap().unwrap().value.general_names;
+        assert_eq!(names.len(), expected, "{names:?}");
+    }
+}
+
+#[test]
+fn no_wildcard_covers_a_server() {
+    let (_, ca) = begin();
+    for name in ["*.*.example", "*.dc1.example", "*.dc2.peering.x.consul"] {
+        let error = sign(&ca, &service(&ca, "edge"), &[name]).err().expect(name).to_string();
+        assert!(error.contains("name of a server"), "{name}: {error}");
+    }
+}
+
+#[test]
+fn empty_names_and_long_requests_are_refused() {
+    for uri in ["spiffe://x.consul/ns/default/dc/dc1/svc/", "spiffe://x.consul/agent/client/dc/dc1/id/"] {
+        assert!(Identity::parse(uri).is_err(), "{uri}");
+    }
+    let (_, request) = new_request(&service(&begin().1, "web"), &[], &[]).unwrap();
+    let is_read = |length: usize| SigningRequest::read(&format!("{request:\n<length$}")).is_ok();
+    assert!(is_read(16 * 1024) && !is_read(16 * 1024 + 1));
+}
