@@ -13,10 +13,10 @@ use kube::runtime::events::EventType;
 use kube::runtime::reflector::{self, Store};
 use kube::runtime::{Controller, WatchStreamExt as _, watcher};
 use kube::{Resource as _, ResourceExt as _};
-use kubernetes_catalog::Instances;
 use kubernetes_catalog::identity::Identities;
 use kubernetes_catalog::node_access::{NodeServices, add_services};
 use kubernetes_catalog::pods::{LABEL, MESH, NODE, instances};
+use kubernetes_catalog::{Instances, annotations};
 use model::mesh_pod;
 use operator_access::mesh::holder;
 use operator_api::ConsulCluster;
@@ -270,8 +270,12 @@ async fn desired(context: &Context, cluster: &ConsulCluster) -> Result<Desired, 
     };
     let mut pods = lists.pods.state();
     pods.retain(|pod| pod.namespace().is_some_and(|namespace| namespaces.contains(&namespace)));
+    for namespace in lists.namespaces.iter().flat_map(Store::state) {
+        let own = pods.iter_mut().filter(|pod| pod.metadata.namespace == namespace.metadata.name);
+        own.for_each(|pod| annotations::inherit(pod, &namespace));
+    }
     let identities = mesh_services::assign(&context.resources.client, cluster, &pods, &namespaces).await?;
-    let instances = instances(&pods, &identities.services, &services, &namespaces);
+    let instances = instances(&pods, &identities.services, &services, &namespaces, context.resources.trust.own());
     Ok(Desired { pods, identities, instances })
 }
 

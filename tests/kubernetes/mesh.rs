@@ -10,18 +10,26 @@ use crate::cluster::seconds;
 use crate::environment::Environment;
 use crate::failures::process;
 use crate::kubectl::{Kubectl, text, wait_for};
+use crate::mesh_services;
 
-const NAMESPACE: &str = "shop";
+pub const NAMESPACE: &str = "shop";
 /// Timeout for changes to reach all pods.
 pub const CHANGED_MAX: Duration = Duration::from_secs(180);
 /// Calls in a row that show that every proxy knows a change.
 const CALLS: usize = 10;
-/// The server prints the address that it sees, or a line each second.
-pub const SERVER: &str = "mkdir -p /tmp/www/cgi-bin && cd /tmp/www/cgi-bin && \
-                          printf '#!/bin/sh\\necho; echo $REMOTE_ADDR\\n' > caller && \
-                          printf '#!/bin/sh\\necho; while echo line; do sleep 1; done\\n' > slow && \
-                          chmod +x caller slow && exec httpd -f -p 8080 -h /tmp/www";
+/// The server prints the address that it sees, the route of a call, or a line each second. A call comes from a proxy if the other
+/// end of its connection is in the same pod.
+pub const SERVER: &str = r#"mkdir -p /tmp/www/cgi-bin && cd /tmp/www/cgi-bin
+printf '#!/bin/sh\necho; echo $REMOTE_ADDR\n' > caller
+printf '#!/bin/sh\necho; while echo line; do sleep 1; done\n' > slow
+echo '#!/bin/sh
+grep -q ":`printf %04X $REMOTE_PORT` [0-9A-F]*:1F90 01" /proc/net/tcp && kind=proxied || kind=plain
+echo; echo $kind ${REMOTE_ADDR##*:} `hostname` | tr -d ]' > route
+chmod +x caller slow route && exec httpd -f -p 8080 -h /tmp/www"#;
 const CALL: &str = "timeout 10 wget -q -O - http://api/cgi-bin/caller";
+/// Beginning of the route of a call through the mesh. The address of the caller and the name of the called pod follow.
+pub const PROXIED: &str = "proxied ";
+const ROUTE: &str = "timeout 10 wget -q -O - http://api/cgi-bin/route";
 
 /// Returns a Deployment whose pods run a shell command.
 fn deployment(environment: &Environment, name: &str, replicas: u8, line: &str) -> Value {
@@ -48,7 +56,7 @@ fn deployment(environment: &Environment, name: &str, replicas: u8, line: &str) -
     })
 }
 
-fn in_web(kubectl: &Kubectl, line: &str) -> Result<String> {
+pub fn in_web(kubectl: &Kubectl, line: &str) -> Result<String> {
     kubectl.run(&["exec", "-n", NAMESPACE, "deploy/web", "--", "sh", "-c", line])
 }
 
@@ -96,15 +104,18 @@ pub fn one_field(environment: &Environment) -> Result<()> {
     let first = wait_for("a call without the mesh", CHANGED_MAX, || Ok(caller(kubectl).ok()))?;
     ensure!(own.contains(&first), "without the mesh, the called pod sees the caller, not {first}");
 
+    mesh_services::create(kubectl)?;
+    mesh_services::check(kubectl, false).context("without the mesh")?;
     enabled_during_a_call(environment)?;
     kubectl.run(&["wait", "--for=condition=Ready", "consulcluster/consul", "--timeout=180s"])?;
 
     // The cluster DNS may not have read its new configuration yet.
     wait_for("a call to a virtual address", CHANGED_MAX, || {
-        let seen = in_web(kubectl, &CALL.replace("//api/", "//api.virtual.consul/"))?;
-        ensure!(address_of(kubectl, "api")?.iter().any(|api| seen.contains(api)), "the called pod sees {seen}");
+        let seen = in_web(kubectl, &ROUTE.replace("//api/", "//api.virtual.consul/"))?;
+        ensure!(seen.starts_with(PROXIED), "the called pod sees {seen}");
         Ok(Some(()))
     })?;
+    mesh_services::check(kubectl, true).context("with the mesh")?;
 
     call_from_outside(kubectl).context("callers outside of the mesh are allowed")?;
     denied_and_allowed(kubectl)?;
@@ -113,7 +124,7 @@ pub fn one_field(environment: &Environment) -> Result<()> {
     outside_refused(environment)?;
 
     disable_mesh(kubectl)?;
-    wait_for("plain calls again", CHANGED_MAX, || Ok(own.contains(&caller(kubectl)?).then_some(())))?;
+    wait_for("plain calls again", CHANGED_MAX, || Ok(in_web(kubectl, ROUTE)?.starts_with("plain ").then_some(())))?;
     for path in plain_paths(kubectl)? {
         call_address_from_outside(kubectl, &path).context("a pod still refuses plain callers")?;
     }
@@ -144,10 +155,7 @@ fn enabled_during_a_call(environment: &Environment) -> Result<()> {
     wait_for("an open connection", CHANGED_MAX, || Ok((received()? > 0).then_some(())))?;
     let start = Instant::now();
     set_mesh(kubectl, &json!({"enabled": true}))?;
-    wait_for("calls through the mesh", CHANGED_MAX, || {
-        // The proxy of the node connects to the called pod with the address of that pod.
-        Ok(address_of(kubectl, "api")?.contains(&caller(kubectl)?).then_some(()))
-    })?;
+    wait_for("calls through the mesh", CHANGED_MAX, || Ok(in_web(kubectl, ROUTE)?.starts_with(PROXIED).then_some(())))?;
     environment
         .measurements
         .ours("spec.mesh.enabled -> running pods call through mutual TLS", seconds(start.elapsed()));
@@ -194,7 +202,7 @@ fn replaced_under_load(kubectl: &Kubectl) -> Result<()> {
 
 /// Returns a Job that calls once, on this node.
 fn job(environment: &Environment, namespace: &str, node: &str) -> Value {
-    let call = CALL.replace("//api/", &format!("//api.{NAMESPACE}/"));
+    let call = ROUTE.replace("//api/", &format!("//api.{NAMESPACE}/"));
     let container = json!({
         "name": "main", "image": environment.shell_image, "imagePullPolicy": "IfNotPresent", "command": ["sh", "-c", call],
     });
@@ -232,10 +240,7 @@ fn first_calls(environment: &Environment) -> Result<()> {
     ensure!(started?.is_empty(), "a pod of the mesh started without its proxy");
     complete(NAMESPACE)?;
     let seen = kubectl.run(&["logs", "-n", NAMESPACE, "job/once"])?;
-    ensure!(
-        address_of(kubectl, "api")?.iter().any(|api| seen.contains(api)),
-        "the first call was not in the mesh: {seen}"
-    );
+    ensure!(seen.starts_with(PROXIED), "the first call was not in the mesh: {seen}");
     kubectl.run(&["delete", "job/once"]).map(drop)
 }
 

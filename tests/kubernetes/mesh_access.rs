@@ -8,7 +8,7 @@ use crate::cluster::management_token;
 use crate::environment::Environment;
 use crate::http::send;
 use crate::kubectl::{text, wait_for};
-use crate::mesh::{CHANGED_MAX, SERVER, meshed_namespace};
+use crate::mesh::{CHANGED_MAX, PROXIED, SERVER, meshed_namespace};
 
 /// Namespace of the pods in the mesh.
 const NAMESPACE: &str = "two-nodes";
@@ -80,7 +80,7 @@ impl Site<'_> {
         kubectl.run(&wait).map(drop)
     }
 
-    /// Waits until the called pod is called by the proxy of its node, with its own address.
+    /// Waits until the called pod is called by the proxy of its node.
     fn calls_through_the_mesh(&self) -> Result<()> {
         let kubectl = &self.environment.kubectl;
         let intention = r#"{"Action": "allow"}"#;
@@ -88,10 +88,10 @@ impl Site<'_> {
         let (status, reply) = send(&self.environment.node_namespace, "PUT", &self.address, &path, intention)?;
         ensure!(status == 200, "intention: {status} {reply}");
         let called = text(&kubectl.get(&["pod", "called", "-n", NAMESPACE])?, "/status/podIP");
-        let call = format!("timeout 10 wget -q -O - http://{called}:8080/cgi-bin/caller");
+        let call = format!("timeout 10 wget -q -O - http://{called}:8080/cgi-bin/route");
         wait_for("a call through the mesh", CHANGED_MAX, || {
             let seen = kubectl.run(&["exec", "-n", NAMESPACE, "caller", "--", "sh", "-c", &call])?;
-            ensure!(seen.contains(&called), "the called pod sees {seen}");
+            ensure!(seen.starts_with(PROXIED), "the called pod sees {seen}");
             Ok(Some(()))
         })
     }

@@ -1,6 +1,6 @@
 //! Test of pods that run Envoy as a sidecar container, and of their calls to pods with a node proxy.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
@@ -53,20 +53,23 @@ fn call(kubectl: &Kubectl, from: &str, address: &str) -> Result<String> {
     Ok(seen.trim().trim_start_matches("[::ffff:").trim_end_matches(']').to_owned())
 }
 
-/// Starts pods with and without Envoy, calls in both directions, denies a path, and runs a Job and a pod without the operator.
+/// Starts pods with and without Envoy, calls in both directions, denies a path, and runs a Job, and a rollout without the operator.
 pub fn on_request(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
     set_mesh(kubectl, &json!({"enabled": true, "plaintext": "Refused", "envoyImage": environment.envoy_image}))?;
     let protocol = json!({"kind": "service-defaults", "name": "api", "entry": {"Protocol": "http"}});
     kubectl.apply(&declared("consul", "ConsulConfigEntry", "api", protocol))?;
-    let service = json!({
-        "apiVersion": "v1", "kind": "Service", "metadata": {"name": "api", "namespace": NAMESPACE},
-        "spec": {"selector": {"app": "api"}, "ports": [{"port": 80, "targetPort": 8080}]},
-    });
+    let service = |name: &str| {
+        json!({
+            "apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "namespace": NAMESPACE},
+            "spec": {"selector": {"app": name}, "ports": [{"port": 80, "targetPort": 8080}]},
+        })
+    };
     let start = Instant::now();
     for object in [
         &meshed_namespace(NAMESPACE),
-        &service,
+        &service("api"),
+        &service("plain"),
         &deployment(environment, "api", &[OWN]),
         &deployment(environment, "web", &[CONSUL_K8S, UPSTREAMS]),
         &deployment(environment, "plain", &[]),
@@ -78,16 +81,16 @@ pub fn on_request(environment: &Environment) -> Result<()> {
         .measurements
         .ours("pods with Envoy as a sidecar container, from nothing to ready", seconds(start.elapsed()));
 
-    // Envoy connects to the program in its pod through the loopback interface, a node proxy uses the address of the pod.
+    // Envoy connects to the program in its pod through the loopback interface, a node proxy uses the address of the caller.
     for (from, address) in [("web", "127.0.0.1:1234"), ("web", "api"), ("plain", "api")] {
         wait_for(&format!("{from} calls api through Envoy"), CHANGED_MAX, || {
             Ok((call(kubectl, from, address)? == "127.0.0.1").then_some(()))
         })?;
     }
-    let plain =
-        kubectl.run(&["get", "pods", "-n", NAMESPACE, "-l", "app=plain", "-o", "jsonpath={.items[0].status.podIP}"])?;
+    let web =
+        kubectl.run(&["get", "pods", "-n", NAMESPACE, "-l", "app=web", "-o", "jsonpath={.items[0].status.podIP}"])?;
     wait_for("web calls plain through its node proxy", CHANGED_MAX, || {
-        Ok((call(kubectl, "web", "127.0.0.1:1235")? == plain).then_some(()))
+        Ok((call(kubectl, "web", "127.0.0.1:1235")? == web).then_some(()))
     })?;
     path_denied(kubectl)?;
     job_completes(environment)?;
@@ -127,7 +130,19 @@ fn job_completes(environment: &Environment) -> Result<()> {
     environment.kubectl.run(&complete).context("the first call of the Job goes through Envoy").map(drop)
 }
 
-/// Checks that a pod without the annotation starts while the operator is down, and that another one is refused.
+/// Begins a rollout of `plain`, and calls its Service for longer than the new pod would need to replace the old one.
+fn reachable_during_a_rollout(kubectl: &Kubectl) -> Result<()> {
+    kubectl.run(&["rollout", "restart", "-n", NAMESPACE, "deployment/plain"])?;
+    let start = Instant::now();
+    while start.elapsed() < Duration::from_secs(20) {
+        call(kubectl, "web", "plain")?;
+    }
+    let phases = kubectl.run(&["get", "pods", "-n", NAMESPACE, "-l", "app=plain", "-o", "jsonpath={..phase}"])?;
+    ensure!(phases.matches("Running").count() == 1 && phases.contains("Pending"), "the pods are {phases}");
+    Ok(())
+}
+
+/// Checks that a rollout waits while the operator is down, and that a pod with the annotation is refused.
 fn independent_of_the_operator(environment: &Environment) -> Result<()> {
     let kubectl = &environment.kubectl;
     let scale = |replicas: &str| kubectl.run(&[&["scale", replicas], OPERATOR].concat());
@@ -143,14 +158,14 @@ fn independent_of_the_operator(environment: &Environment) -> Result<()> {
         pod.to_string()
     };
     let refused = kubectl.apply(&pod("with-envoy", &[OWN]));
-    let independent = kubectl.apply(&pod("without-envoy", &[])).and_then(|_| {
-        kubectl.run(&["wait", "-n", NAMESPACE, "--for=condition=Ready", "pod/without-envoy", "--timeout=180s"])
-    });
+    let independent = reachable_during_a_rollout(kubectl);
     scale("--replicas=2")?;
     stopped?;
-    independent.context("a pod without the annotation depends on the operator")?;
+    independent.context("a Service depends on the operator")?;
     ensure!(refused.is_err(), "a pod started without the Envoy that it asked for");
     kubectl.run(&[&["rollout", "status", "--timeout=180s"], OPERATOR].concat())?;
+    kubectl.run(&["rollout", "status", "-n", NAMESPACE, "deployment/plain", "--timeout=180s"])?;
+    wait_for("a call to the new pod", CHANGED_MAX, || Ok(call(kubectl, "web", "plain").ok()))?;
     wait_for("the webhook is back", CHANGED_MAX, || Ok(kubectl.apply(&pod("with-envoy", &[OWN])).ok()))?;
     Ok(())
 }

@@ -1,7 +1,10 @@
 //! Annotations of pods that make exceptions from the mesh, and warnings about those without an effect.
 
-use k8s_openapi::api::core::v1::Pod;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::ResourceExt as _;
+use model::mesh_pod;
 
 use crate::envoy::{self, REQUESTS, RESOURCES, SERVICE_PORT, UPSTREAMS, runs_envoy};
 use crate::identity::SERVICE_NAMES;
@@ -10,8 +13,10 @@ use crate::identity::SERVICE_NAMES;
 const EXCLUSIONS: [(&str, &str); 2] = [(REQUESTS[0].0, "none"), (REQUESTS[1].0, "false")];
 /// Annotation with the ports that accept callers from outside of the mesh.
 pub const PLAINTEXT_PORTS: &str = "concord.dev/plaintext-ports";
-/// Maximum number of these ports.
-const PLAINTEXT_PORTS_MAX: usize = 32;
+/// Annotation with the ports that stay outside of the mesh.
+pub const EXCLUDED_PORTS: &str = "concord.dev/excluded-ports";
+/// Maximum number of ports in each of these annotations.
+const PORTS_MAX: usize = 32;
 /// Prefix of the annotations of consul-k8s.
 const CONSUL_K8S: &str = "consul.hashicorp.com/";
 
@@ -22,17 +27,50 @@ pub fn opts_out(pod: &Pod) -> bool {
     !runs_envoy(pod) && EXCLUSIONS.iter().any(has)
 }
 
+/// Ports of a pod that accept callers from outside of the mesh.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PlaintextPorts {
+    /// All ports.
+    All,
+    /// These ports.
+    Listed(Vec<i32>),
+}
+
+/// Gives a pod those exceptions of its namespace for which it has no annotation itself.
+pub fn inherit(pod: &mut Arc<Pod>, namespace: &Namespace) {
+    for name in [PLAINTEXT_PORTS, EXCLUDED_PORTS] {
+        if let Some(value) = namespace.annotations().get(name).filter(|_| !pod.annotations().contains_key(name)) {
+            Arc::make_mut(pod).annotations_mut().insert(name.to_owned(), value.clone());
+        }
+    }
+}
+
 /// Returns the ports that accept callers from outside of the mesh.
 ///
 /// # Errors
 /// Fails when the annotation is malformed.
-pub fn plaintext_ports(pod: &Pod) -> Result<Vec<i32>, String> {
-    let entries = pod.annotations().get(PLAINTEXT_PORTS).into_iter().flat_map(|text| text.split(','));
-    let read = |entry| envoy::port(pod, PLAINTEXT_PORTS, entry);
+pub fn plaintext_ports(pod: &Pod) -> Result<PlaintextPorts, String> {
+    if pod.annotations().get(PLAINTEXT_PORTS).is_some_and(|text| text.trim() == mesh_pod::ALL_PORTS) {
+        return Ok(PlaintextPorts::All);
+    }
+    ports(pod, PLAINTEXT_PORTS).map(PlaintextPorts::Listed)
+}
+
+/// Returns the ports that stay outside of the mesh.
+///
+/// # Errors
+/// Fails when the annotation is malformed.
+pub fn excluded_ports(pod: &Pod) -> Result<Vec<i32>, String> {
+    ports(pod, EXCLUDED_PORTS)
+}
+
+fn ports(pod: &Pod, annotation: &str) -> Result<Vec<i32>, String> {
+    let entries = pod.annotations().get(annotation).into_iter().flat_map(|text| text.split(','));
+    let read = |entry| envoy::port(pod, annotation, entry);
     let ports: Vec<i32> =
         entries.map(str::trim).filter(|entry| !entry.is_empty()).map(read).collect::<Result<_, _>>()?;
-    if ports.len() > PLAINTEXT_PORTS_MAX {
-        return Err(format!("annotation {PLAINTEXT_PORTS}: list at most {PLAINTEXT_PORTS_MAX} ports"));
+    if ports.len() > PORTS_MAX {
+        return Err(format!("annotation {annotation}: list at most {PORTS_MAX} ports"));
     }
     Ok(ports)
 }
@@ -40,7 +78,12 @@ pub fn plaintext_ports(pod: &Pod) -> Result<Vec<i32>, String> {
 /// Returns a message about the annotations of a pod that have no effect, if there are any.
 #[must_use]
 pub fn ignored(pod: &Pod) -> Option<String> {
-    let invalid = [plaintext_ports(pod).err(), envoy::service_port(pod).err(), envoy::upstreams(pod).err()];
+    let invalid = [
+        plaintext_ports(pod).err(),
+        excluded_ports(pod).err(),
+        envoy::service_port(pod).err(),
+        envoy::upstreams(pod).err(),
+    ];
     let mut messages: Vec<String> = invalid.into_iter().flatten().collect();
     for (name, value) in pod.annotations() {
         let name = name.as_str();
@@ -76,7 +119,21 @@ mod tests {
             opts_out(&pod("consul.hashicorp.com/connect-inject", "false"))
                 && opts_out(&pod("concord.dev/proxy", "none"))
         );
-        assert_eq!(plaintext_ports(&pod(PLAINTEXT_PORTS, "metrics, 8443")), Ok(vec![9090, 8443]));
+        assert_eq!(
+            plaintext_ports(&pod(PLAINTEXT_PORTS, "metrics, 8443")),
+            Ok(PlaintextPorts::Listed(vec![9090, 8443]))
+        );
+        assert_eq!(plaintext_ports(&pod(PLAINTEXT_PORTS, "*")), Ok(PlaintextPorts::All));
+        assert_eq!(excluded_ports(&pod(EXCLUDED_PORTS, "metrics")), Ok(vec![9090]));
+    }
+
+    #[test]
+    fn a_namespace_has_the_defaults_of_its_pods() {
+        let annotations = json!({PLAINTEXT_PORTS: "*", EXCLUDED_PORTS: "81", SERVICE_NAMES[0]: "other"});
+        let namespace = serde_json::from_value(json!({"metadata": {"annotations": annotations}})).expect("a Namespace");
+        let mut pod = Arc::new(pod(PLAINTEXT_PORTS, ""));
+        inherit(&mut pod, &namespace);
+        assert_eq!(json!(pod.annotations()), json!({PLAINTEXT_PORTS: "", EXCLUDED_PORTS: "81"}));
     }
 
     #[test]
@@ -87,6 +144,8 @@ mod tests {
             ("consul.hashicorp.com/sidecar-proxy-cpu-limit", "1"),
             ("concord.dev/proxy", "envoy"),
             (PLAINTEXT_PORTS, "80-90"),
+            (PLAINTEXT_PORTS, "80,*"),
+            (EXCLUDED_PORTS, "*"),
             (SERVICE_PORT, "grpc"),
         ] {
             assert!(ignored(&pod(name, value)).is_some_and(|message| message.contains(name)), "{name}");

@@ -31,7 +31,7 @@ const DIGEST_BYTES: usize = 16;
 /// Maximum number of names of one namespace, so that none can fill the ConfigMap with the owners.
 const NAMES_PER_NAMESPACE_MAX: usize = 500;
 
-/// Owners of names, as `NAMESPACE/ACCOUNT`, by the name.
+/// Owners of names, as `NAMESPACE/ACCOUNT`, by the name in lower case. Certificates and intentions ignore case.
 pub type Owners = BTreeMap<String, String>;
 /// Names of services by the UID of the pod.
 pub type Services = BTreeMap<String, String>;
@@ -64,13 +64,15 @@ pub fn assign(
     let is_included = |pod: &&Pod| takes_part(pod) && pod.namespace().is_some_and(|it| namespaces.contains(&it));
     let mut pods: Vec<&Pod> = pods.iter().map(|pod| &**pod).filter(is_included).collect();
     pods.sort_by_cached_key(|pod| (pod.creation_timestamp(), pod.uid()));
-    owners.retain(|_, owner| namespaces.contains(namespace_of(owner)));
-    let in_use = pods.iter().filter_map(|pod| Some((requested(pod)?.to_owned(), owner_of(pod)))).collect();
+    // Older versions have stored names as they were spelled. Those in lower case come last, and remain.
+    let stored = std::mem::take(owners).into_iter().filter(|(_, owner)| namespaces.contains(namespace_of(owner)));
+    owners.extend(stored.map(|(name, owner)| (name.to_ascii_lowercase(), owner)));
+    let in_use = pods.iter().filter_map(|pod| Some((requested(pod)?.to_ascii_lowercase(), owner_of(pod)))).collect();
     let mut names = Names { shared, owners, in_use };
     let mut identities = Identities::default();
     for pod in pods {
         let uid = pod.uid().unwrap_or_default();
-        let service = match requested(pod).map(|name| (name, names.take(name, &owner_of(pod)))) {
+        let service = match requested(pod).map(|name| (name, names.take(&name.to_ascii_lowercase(), &owner_of(pod)))) {
             None => private_name(pod, None),
             Some((name, Ok(()))) => name.to_owned(),
             Some((name, Err(cause))) => {
@@ -111,7 +113,7 @@ impl Names<'_> {
             )
         };
         let namespace = namespace_of(owner);
-        let mut entries = self.shared.iter().filter(|service| service.name == name).peekable();
+        let mut entries = self.shared.iter().filter(|service| service.name.eq_ignore_ascii_case(name)).peekable();
         if entries.peek().is_some() {
             let is_listed = |account: &String| account == owner || account.strip_suffix("/*") == Some(namespace);
             return if entries.flat_map(|it| &it.service_accounts).any(is_listed) { Ok(()) } else { Err(taken()) };
@@ -160,7 +162,7 @@ fn is_valid(name: &str) -> bool {
     let is_reserved = RESERVED.iter().any(|reserved| reserved.eq_ignore_ascii_case(name));
     name.len() <= NAME_MAX
         && name.split('.').all(is_label)
-        && !(is_reserved || name.contains(SEPARATOR) || name.ends_with("-sidecar-proxy"))
+        && !(is_reserved || name.contains(SEPARATOR) || name.to_ascii_lowercase().ends_with("-sidecar-proxy"))
 }
 
 /// Returns a name that only pods with the same namespace and ServiceAccount can have: neither can contain an underscore.
@@ -210,6 +212,17 @@ mod tests {
         assert_eq!(services(&pods[2..3], &[], &mut owners), ["api"], "within its namespace, it can move");
         let found = assign(&pods[..1], &["other".to_owned()].into(), &[], &mut owners);
         assert_eq!(found.services["1"], "api", "its namespace has left the mesh");
+    }
+
+    #[test]
+    fn another_spelling_is_the_same_name() {
+        let reserved = [MeshService { name: "Db".to_owned(), service_accounts: Vec::new() }];
+        let mut owners = Owners::from([("Web".to_owned(), "shop/web".to_owned())]);
+        let pods = ["api", "API", "dB", "web", "a-Sidecar-Proxy"].into_iter().zip(0..);
+        let pods: Vec<_> =
+            pods.map(|(name, at)| pod(at, if at == 0 { "shop/a" } else { "other/a" }, Some(name))).collect();
+        let expected = ["api", "API__a__other", "dB__a__other", "web__a__other", "a__other"];
+        assert_eq!(services(&pods, &reserved, &mut owners), expected);
     }
 
     #[test]

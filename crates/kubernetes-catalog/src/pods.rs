@@ -1,6 +1,7 @@
 //! Catalog instances for the pods of the service mesh. Each has a proxy registration, which configures the node proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Service};
@@ -10,7 +11,7 @@ use kube::ResourceExt as _;
 use model::{META_VALUE_MAX, TextMap, mesh_pod};
 use operator_api::MANAGER;
 
-use crate::annotations::{opts_out, plaintext_ports};
+use crate::annotations::{PlaintextPorts, excluded_ports, opts_out, plaintext_ports};
 use crate::envoy::{self, runs_envoy};
 use crate::identity::{Services, requested};
 use crate::services::FullList;
@@ -28,11 +29,19 @@ const MIRROR: &str = "kubernetes.io/config.mirror";
 const ADDRESS_LISTS_MAX: usize = 48;
 
 /// Returns the instances of the pods that have a service and a node. A pod that starts has only a proxy, without an address yet.
-/// Two more instances name the namespaces, and their pods that stay outside of the mesh.
+/// Two more instances name the namespaces, and their pods that stay outside of the mesh. `operator` is the namespace
+/// of the operator, whose pods must start without it.
 #[must_use]
-pub fn instances(pods: &[Arc<Pod>], services: &Services, list: &FullList, namespaces: &BTreeSet<String>) -> Instances {
+pub fn instances(
+    pods: &[Arc<Pod>],
+    services: &Services,
+    list: &FullList,
+    namespaces: &BTreeSet<String>,
+    operator: &str,
+) -> Instances {
     let routes = routes(list);
     let mut members: BTreeSet<String> = namespaces.clone();
+    members.insert([mesh_pod::OPERATOR, operator].concat());
     let mut instances = Instances::new();
     for pod in pods.iter().filter(|pod| pod.namespace().is_some_and(|namespace| namespaces.contains(&namespace))) {
         let uid = pod.uid().unwrap_or_default();
@@ -104,30 +113,46 @@ fn proxy(pod: &Pod, instance: &Instance) -> Instance {
 fn instance(pod: &Pod, service: &str, routes: &Routes<'_>) -> Option<Instance> {
     let (spec, status, namespace) = (pod.spec.as_ref()?, pod.status.as_ref()?, pod.namespace()?);
     let address = status.pod_ip.clone().unwrap_or_default();
-    let routes = routes.get(&(namespace.clone(), address.clone())).map(Vec::as_slice).unwrap_or_default();
+    let others: Vec<&str> = status.pod_ips.iter().flatten().map(|it| &*it.ip).filter(|it| *it != address).collect();
+    let routes_to = |address: &str| routes.get(&(namespace.clone(), address.to_owned())).into_iter().flatten();
+    let routes: Vec<&Route<'_>> = [&*address].into_iter().chain(others.iter().copied()).flat_map(routes_to).collect();
     let text = |ports: BTreeSet<i32>| ports.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+    let plaintext = match plaintext_ports(pod) {
+        Ok(PlaintextPorts::All) => mesh_pod::ALL_PORTS.to_owned(),
+        Ok(PlaintextPorts::Listed(ports)) => text(ports.into_iter().collect()),
+        Err(_) => String::new(),
+    };
+    let excluded: BTreeSet<i32> = excluded_ports(pod).into_iter().flatten().collect();
+    let addresses = address_lists(
+        routes
+            .iter()
+            .filter(|route| !excluded.contains(&route.target))
+            .filter_map(|route| route.entry.as_ref())
+            .collect(),
+    );
+    let optional = [(mesh_pod::EXCLUDED_PORTS, text(excluded)), (mesh_pod::OTHER_ADDRESSES, others.join(","))];
     let meta = [
         (mesh_pod::KUBERNETES_NODE, spec.node_name.clone()?),
         (mesh_pod::POD_UID, pod.uid()?),
         (mesh_pod::PROBE_PORTS, text(probe_ports(spec))),
-        (mesh_pod::PLAINTEXT_PORTS, text(plaintext_ports(pod).unwrap_or_default().into_iter().collect())),
+        (mesh_pod::PLAINTEXT_PORTS, plaintext),
         (OWNER, MESH.to_owned()),
         ("external-source", "kubernetes".to_owned()),
         (mesh_pod::NAMESPACE, namespace),
         ("pod-name", pod.name_any()),
     ];
-    let meta: TextMap =
-        meta.into_iter().map(|(key, value)| (key.to_owned(), value)).chain(address_lists(routes)).collect();
+    let meta = meta.into_iter().chain(optional.into_iter().filter(|(_, value)| !value.is_empty()));
+    let meta: TextMap = meta.map(|(key, value)| (key.to_owned(), value)).chain(addresses).collect();
     let conditions = status.conditions.iter().flatten();
     let ready = pod.metadata.deletion_timestamp.is_none()
         && conditions.into_iter().any(|condition| condition.type_ == "Ready" && condition.status == "True");
-    let port = i64::from(service_port(pod, routes).unwrap_or_default());
+    let port = i64::from(service_port(pod, &routes).unwrap_or_default());
     Some(Instance { name: service.to_owned(), address, port, tags: Vec::new(), meta, ready, proxy_for: None })
 }
 
 /// Returns the port of a pod's service: that of the annotation, of the Service with the same name, of the oldest Service, or the
 /// first one of the pod. Another Service for the same pods does not change it.
-fn service_port(pod: &Pod, routes: &[Route<'_>]) -> Option<i32> {
+fn service_port(pod: &Pod, routes: &[&Route<'_>]) -> Option<i32> {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     let declared = containers.flat_map(|container| container.ports.iter().flatten());
     let declared: Vec<i32> =
@@ -166,8 +191,7 @@ fn probe_ports(spec: &PodSpec) -> BTreeSet<i32> {
 }
 
 /// Returns the metadata with the addresses of the Services that send new connections to a pod.
-fn address_lists(routes: &[Route<'_>]) -> impl Iterator<Item = (String, String)> {
-    let entries: BTreeSet<&String> = routes.iter().filter_map(|route| route.entry.as_ref()).collect();
+fn address_lists(entries: BTreeSet<&String>) -> impl Iterator<Item = (String, String)> + use<> {
     let mut lists = vec![String::new()];
     for entry in entries {
         match lists.last_mut().filter(|list| list.len() + 1 + entry.len() <= META_VALUE_MAX) {
@@ -202,20 +226,21 @@ fn routes(list: &FullList) -> Routes<'_> {
         slices.entry((slice.namespace(), slice.labels().get("kubernetes.io/service-name"))).or_default().push(slice);
     }
     let mut routes = Routes::new();
-    for service in &list.services {
+    for (service, address) in
+        list.services.iter().flat_map(|it| cluster_addresses(it).map(move |address| (&**it, address)))
+    {
         let Some(spec) = &service.spec else { continue };
-        // Headless Services have none: their names lead to the addresses of the pods.
-        let Some(address) = spec.cluster_ip.as_deref().filter(|address| !matches!(*address, "" | "None")) else {
-            continue;
-        };
-        let Some(slices) = slices.get(&(service.namespace(), service.metadata.name.as_ref())) else { continue };
+        let (family, address) =
+            if address.is_ipv4() { ("IPv4", address.to_string()) } else { ("IPv6", format!("[{address}]")) };
+        let slices = slices.get(&(service.namespace(), service.metadata.name.as_ref())).into_iter().flatten();
+        let slices: Vec<&EndpointSlice> = slices.copied().filter(|slice| slice.address_type == family).collect();
         let is_local = spec.internal_traffic_policy.as_deref() == Some("Local");
         let sticky = if spec.session_affinity.as_deref() == Some("ClientIP") { mesh_pod::STICKY } else { "" };
         let local = if is_local { mesh_pod::LOCAL } else { "" };
         for (position, port) in
             spec.ports.iter().flatten().enumerate().filter(|(_, port)| is_tcp(port.protocol.as_deref()))
         {
-            for (pod, target, is_chosen) in endpoints(slices, port.name.as_deref().unwrap_or_default(), is_local) {
+            for (pod, target, is_chosen) in endpoints(&slices, port.name.as_deref().unwrap_or_default(), is_local) {
                 let entry = is_chosen.then(|| format!("{address}:{}={target}{sticky}{local}", port.port));
                 let key = (service.namespace().unwrap_or_default(), pod.to_owned());
                 routes.entry(key).or_default().push(Route { service, position, target, entry });
@@ -223,6 +248,13 @@ fn routes(list: &FullList) -> Routes<'_> {
         }
     }
     routes
+}
+
+/// Returns the addresses of a Service, one for each version of IP. Headless Services have none: their names lead to the addresses
+/// of the pods.
+fn cluster_addresses(service: &Service) -> impl Iterator<Item = IpAddr> {
+    let all = service.spec.iter().flat_map(|spec| spec.cluster_ip.iter().chain(spec.cluster_ips.iter().flatten()));
+    all.filter_map(|address| address.parse().ok()).collect::<BTreeSet<_>>().into_iter()
 }
 
 /// Returns the address and port of each endpoint of a Service's port, and whether it gets new connections. As with kube-proxy,
@@ -294,7 +326,7 @@ mod tests {
     fn found_with(pods: &[Arc<Pod>], list: &FullList) -> Instances {
         let namespaces = BTreeSet::from(["shop".to_owned()]);
         let identities = crate::identity::assign(pods, &namespaces, &[], &mut BTreeMap::new());
-        instances(pods, &identities.services, list, &namespaces)
+        instances(pods, &identities.services, list, &namespaces, "system")
     }
 
     /// Adds a Service with one port and its EndpointSlice.
@@ -354,6 +386,27 @@ mod tests {
                 "{own} {other}"
             );
         }
+    }
+
+    #[test]
+    fn a_pod_with_two_addresses_is_behind_both_addresses_of_its_service() {
+        let mut list = FullList { services: Vec::new(), slices: Vec::new() };
+        let spec = json!({"clusterIP": "10.96.0.1", "clusterIPs": ["10.96.0.1", "fd96::1"]});
+        add(&mut list, ("shop", "api"), spec.clone(), &json!([{"addresses": ["10.0.0.1"]}]));
+        add(&mut list, ("shop", "api"), spec, &json!([{"addresses": ["fd00::1"]}]));
+        Arc::make_mut(&mut list.slices[1]).address_type = "IPv6".to_owned();
+        let more = json!({"/status/podIPs": [{"ip": "10.0.0.1"}, {"ip": "fd00::1"}]});
+        let meta = &found_with(&[pod("a", "10.0.0.1", &more)], &list)["a-sidecar-proxy"].meta;
+        assert_eq!(meta[mesh_pod::SERVICE_ADDRESSES], "10.96.0.1:1=9090,[fd96::1]:1=9090");
+        assert_eq!(meta[mesh_pod::OTHER_ADDRESSES], "fd00::1");
+    }
+
+    #[test]
+    fn services_do_not_lead_into_the_mesh_on_excluded_ports() {
+        let annotations = json!({"concord.dev/excluded-ports": "8080", "concord.dev/plaintext-ports": "*"});
+        let meta = &found(&[pod("a", "10.0.0.1", &json!({"/metadata/annotations": annotations}))])["a"].meta;
+        let keys = [mesh_pod::SERVICE_ADDRESSES, mesh_pod::EXCLUDED_PORTS, mesh_pod::PLAINTEXT_PORTS];
+        assert_eq!(keys.map(|key| &*meta[key]), ["", "8080", "*"]);
     }
 
     #[test]
@@ -436,7 +489,10 @@ mod tests {
         }
         let excluded = pod("a", "10.0.0.1", &json!({"/metadata/annotations": {"concord.dev/proxy": "none"}}));
         let excluded = found(&[excluded]);
-        assert_eq!((excluded.len(), excluded[mesh_pod::MEMBERS].tags.join(" ")), (2, "excluded/a shop".to_owned()));
+        assert_eq!(
+            (excluded.len(), excluded[mesh_pod::MEMBERS].tags.join(" ")),
+            (2, "excluded/a operator/system shop".to_owned())
+        );
         let ending = pod("a", "10.0.0.1", &json!({"/metadata/deletionTimestamp": "2026-01-01T00:00:00Z"}));
         assert!(!found(&[ending])["a"].ready, "a pod that ends gets no new connections");
     }

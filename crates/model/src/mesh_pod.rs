@@ -27,8 +27,17 @@ pub const NAMESPACE: &str = "external-k8s-ns";
 /// Metadata of a pod's proxy: the ports that the kubelet calls, separated by commas.
 pub const PROBE_PORTS: &str = "concord-probe-ports";
 
-/// Metadata of a pod's proxy: the ports that accept callers from outside of the mesh, separated by commas.
+/// Metadata of a pod's proxy: the ports that accept callers from outside of the mesh, separated by commas, or [`ALL_PORTS`].
 pub const PLAINTEXT_PORTS: &str = "concord-plaintext-ports";
+
+/// Value of [`PLAINTEXT_PORTS`] for all ports.
+pub const ALL_PORTS: &str = "*";
+
+/// Metadata of a pod's proxy: the ports that stay outside of the mesh, separated by commas.
+pub const EXCLUDED_PORTS: &str = "concord-excluded-ports";
+
+/// Metadata of a pod's proxy: the addresses of the pod besides its primary one, separated by commas.
+pub const OTHER_ADDRESSES: &str = "concord-other-addresses";
 
 /// Port of a pod for connections of other proxies.
 pub const PORT: u16 = 15_008;
@@ -44,6 +53,9 @@ pub const MEMBERS: &str = "kubernetes-mesh-members";
 
 /// Prefix of the tags of [`MEMBERS`] that name a pod.
 pub const EXCLUDED: &str = "excluded/";
+
+/// Prefix of the tag of [`MEMBERS`] that names the namespace of the operator.
+pub const OPERATOR: &str = "operator/";
 
 /// Environment variable of the node proxies: the host name of a Service that exists as long as the mesh.
 pub const SERVICE_VARIABLE: &str = "CONCORD_MESH_SERVICE";

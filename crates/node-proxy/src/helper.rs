@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::process::parent_id;
@@ -15,16 +15,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use model::mesh_pod;
 use nix::sched::{CloneFlags, setns};
+use nix::sys::socket::{setsockopt, sockopt};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, accept_with, bind, listen, socket_with};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::limits::{MARK, OUTBOUND_PORT};
-use crate::netfilter::{self, Inbound};
+use crate::limits::{CALLER_MARK, MARK, OUTBOUND_PORT};
+use crate::netfilter::{self, Family, Inbound};
 use crate::plugin::install::{Directories, Installation, remove};
 use crate::plugin::{self, PluginConfig};
 use crate::pods::Ports;
-use crate::sockets::{DONE, ENDED, Task, receive, send};
+use crate::routing;
+use crate::sockets::{DONE, ENDED, REFUSES, Task, receive, send};
 
 /// Connections that wait to be accepted by the proxy.
 const BACKLOG: i32 = 1024;
@@ -147,11 +149,12 @@ impl Helper {
         let task = Task::parse(request).ok_or_else(|| io::Error::other("unknown request"))?;
         let sockets = match task {
             Task::Join(pod, ports) => self.join(pod, &ports)?,
-            Task::Connect(pod) => {
-                self.enter(pod)?;
-                let socket = Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
-                socket.set_mark(MARK)?;
-                vec![socket.into()]
+            Task::Connect(pod, source) => self.enter(pod).and_then(|()| socket_from(source)).map(|it| vec![it])?,
+            Task::Redirect(pod, rules) => {
+                self.enter(pod).and_then(|()| netfilter::redirect(&rules)).map(|()| Vec::new())?
+            }
+            Task::Destinations(pod, change) => {
+                self.enter(pod).and_then(|()| netfilter::change_destinations(&change)).map(|()| Vec::new())?
             }
             Task::Leave(pod) => self.leave(pod).map(|()| Vec::new())?,
             Task::Release(pod) => return self.release(pod).map(|runs| (pod_state(runs), Vec::new())),
@@ -175,7 +178,8 @@ impl Helper {
                 if self.refusing.is_some() {
                     // The pod may start before it is registered.
                     self.enter(pod)?;
-                    self.filter(&Ports { probes: Some(Vec::new()), ..Ports::default() })?;
+                    self.filter(&Ports::default())?;
+                    return Ok((REFUSES.to_owned(), Vec::new()));
                 }
                 Vec::new()
             }
@@ -206,13 +210,20 @@ impl Helper {
     fn join(&self, pod: &str, ports: &Ports) -> io::Result<Vec<OwnedFd>> {
         self.refusing.iter().try_for_each(NodeNetwork::repair)?;
         self.enter(pod)?;
+        let has_ipv6 = has_ipv6()?;
+        let listen = |ipv4: Ipv4Addr, ipv6: Ipv6Addr, port: u16| -> io::Result<Vec<OwnedFd>> {
+            let addresses = [ipv4.into()].into_iter().chain(has_ipv6.then_some(ipv6.into()));
+            addresses.map(|address| listener(SocketAddr::new(address, port))).collect()
+        };
         // A program of the pod may have taken one of the ports. The pod is protected anyway.
-        let incoming = listener(Ipv4Addr::UNSPECIFIED, mesh_pod::PORT);
+        let incoming = listen(Ipv4Addr::UNSPECIFIED, Ipv6Addr::UNSPECIFIED, mesh_pod::PORT);
         let proxies: Vec<u16> = incoming.iter().map(|_| mesh_pod::PORT).chain(ports.envoy).collect();
-        self.filter(&Ports { plaintext: [&ports.plaintext[..], &proxies].concat(), ..ports.clone() })?;
-        let (incoming, outgoing) = (incoming?, listener(Ipv4Addr::LOCALHOST, OUTBOUND_PORT)?);
-        netfilter::redirect(if ports.envoy.is_some() { &proxies } else { &[] })?;
-        Ok(vec![outgoing, incoming])
+        self.filter(&Ports { plaintext: [&ports.plaintext[..], &ports.excluded, &proxies].concat(), ..ports.clone() })?;
+        let (incoming, outgoing) = (incoming?, listen(Ipv4Addr::LOCALHOST, Ipv6Addr::LOCALHOST, OUTBOUND_PORT)?);
+        Family::all(has_ipv6).iter().copied().try_for_each(routing::deliver_locally)?;
+        netfilter::mark_replies(has_ipv6)?;
+        netfilter::redirect(&ports.redirection(has_ipv6))?;
+        Ok(outgoing.into_iter().zip(incoming).flat_map(<[OwnedFd; 2]>::from).collect())
     }
 
     /// Counts or refuses connections from outside of the mesh in the namespace of this thread.
@@ -222,8 +233,8 @@ impl Helper {
             open_ports: &ports.plaintext,
             // Depending on the network plugin, the node uses its own address or that of the gateway.
             node: &[gateways()?, vec![plaintext.node]].concat(),
-            probe_ports: ports.probes.as_deref(),
-            refuses_without_ttl: self.refusing.as_ref().map(|network| network.ttl),
+            probe_ports: &ports.probes,
+            refuses_without_ttl: self.refusing.as_ref().filter(|_| !ports.is_open).map(|network| network.ttl),
         })
     }
 
@@ -328,12 +339,40 @@ fn gateways_in(routes: &str) -> Vec<Ipv4Addr> {
     routes.lines().filter_map(gateway).collect()
 }
 
+/// Returns whether the namespace of this thread has an IPv6 address that is valid beyond its link.
+fn has_ipv6() -> io::Result<bool> {
+    const GLOBAL: &str = "00";
+    match fs::read_to_string("/proc/thread-self/net/if_inet6") {
+        Ok(addresses) => Ok(addresses.lines().any(|line| line.split_whitespace().nth(3) == Some(GLOBAL))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns a socket in the namespace of this thread that is not redirected. With a source address, it only reaches this namespace.
+fn socket_from(source: IpAddr) -> io::Result<OwnedFd> {
+    let address = SocketAddr::new(source, 0);
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
+    if source.is_unspecified() {
+        socket.set_mark(MARK)?;
+        return Ok(socket.into());
+    }
+    socket.set_mark(CALLER_MARK)?;
+    // Both options also apply to IPv6. With the second one, connections to different ports can share a source port.
+    setsockopt(&socket, sockopt::IpTransparent, &true)?;
+    setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
+    socket.bind(&address.into())?;
+    Ok(socket.into())
+}
+
 /// Listens in the namespace of this thread. A new proxy can listen before the old one has stopped.
-fn listener(address: Ipv4Addr, port: u16) -> io::Result<OwnedFd> {
-    let socket = Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
+fn listener(address: SocketAddr) -> io::Result<OwnedFd> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_reuse_port(true)?;
-    let address = std::net::SocketAddrV4::new(address, port);
+    if address.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
     socket
         .bind(&address.into())
         .map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address} in the pod: {error}")))?;

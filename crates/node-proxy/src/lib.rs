@@ -1,11 +1,12 @@
 //! Node proxy: connects all pods of a Kubernetes node with the service mesh, without a container in any pod.
 //!
-//! A pod's new TCP connections are redirected to this proxy, which sends those to other pods of the mesh through mutual TLS and
-//! all others without it. It uses sockets in the network namespace of the pod, so that connections keep the pod's address.
+//! A pod's new TCP connections to `destinations` in the mesh are redirected to this proxy, which sends them through mutual
+//! TLS. It uses sockets in the network namespace of the pod, so that connections keep the pod's address.
 //! A separate program with privileges, the `helper`, creates these sockets and the redirection (`netfilter`) and reads nothing
 //! from the network. `pods` is what the catalog says about the pods, `serving` decides which are served, `pod` serves one of
 //! them. With the network `plugin`, a pod starts when it is served. `unserved` keeps pods without a proxy closed.
 
+mod destinations;
 pub mod helper;
 pub mod limits;
 mod netfilter;
@@ -13,6 +14,7 @@ pub mod plugin;
 mod pod;
 mod pods;
 mod removal;
+mod routing;
 mod serving;
 mod sockets;
 mod unserved;
@@ -20,7 +22,7 @@ mod unserved;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::Client;
 use proxy::follow::{Resource, follow};
@@ -31,6 +33,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use destinations::Destinations;
 use limits::OUTSIDE_INTERVAL;
 use pods::{FILTER, Pods};
 use serving::Serving;
@@ -42,6 +45,11 @@ struct NodeProxy {
     client: Client,
     central: CentralConfig,
     sockets: Sockets,
+    /// Another connection to the helper, so that changes of destinations do not delay new connections.
+    rules: tokio::sync::Mutex<Sockets>,
+    destinations: watch::Sender<Destinations>,
+    /// Addresses of proxies that could not be reached, with the time of the failure.
+    ejected: Mutex<BTreeMap<String, Instant>>,
     pods: RwLock<Arc<Pods>>,
     /// Services of the pods on this node.
     identities: Mutex<BTreeMap<String, Arc<Identity>>>,
@@ -91,6 +99,9 @@ pub async fn run(client: Client, node: &str, helper: &Path, metrics: Arc<Metrics
         client: client.clone(),
         central: CentralConfig::follow(&client, None),
         sockets: Sockets::new(helper),
+        rules: Sockets::new(helper).into(),
+        destinations: watch::Sender::default(),
+        ejected: Mutex::default(),
         pods: RwLock::default(),
         identities: Mutex::default(),
         joined: watch::Sender::default(),
@@ -109,13 +120,23 @@ pub async fn run(client: Client, node: &str, helper: &Path, metrics: Arc<Metrics
             known.clone_from(&pods.namespaces);
             is_new
         });
+        let addresses = Arc::new(pods.destinations());
         *shared.pods.write().unwrap_or_else(PoisonError::into_inner) = pods;
+        shared
+            .destinations
+            .send_if_modified(|known| std::mem::replace(&mut known.addresses, addresses) != known.addresses);
         serving.update();
     });
     let plugin = plugin::requests::serve(&shared.sockets, &serving, namespaces);
-    stop.run_until_cancelled(async {
-        tokio::join!(changes, plugin, count_outside(&shared), unserved::follow(&shared))
-    })
+    stop.run_until_cancelled(Box::pin(async {
+        tokio::join!(
+            changes,
+            plugin,
+            count_outside(&shared),
+            unserved::follow(&shared),
+            destinations::follow_entry(&shared)
+        )
+    }))
     .await;
     tokio::join!(clean_up(&shared, &serving), end(&shared, &serving, grace));
 }

@@ -11,8 +11,21 @@ pub const AGENT_PORTS: [u16; 2] = [8500, 8502];
 /// Mark of the proxy's own sockets, which are not redirected. `CONC` in ASCII.
 pub const MARK: u32 = 0x434f_4e43;
 
+/// Mark of the proxy's sockets with the address of a caller, and of the replies to them. `CONI` in ASCII.
+pub const CALLER_MARK: u32 = 0x434f_4e49;
+
 /// Time to connect to a destination.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time to connect to one of several pods of a Service.
+pub const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Time for which a pod that could not be reached is only used when no other one can be. While the operator or the servers are
+/// down, the catalog lists pods that have ended.
+pub const EJECTION: Duration = Duration::from_secs(30);
+
+/// Addresses of the mesh in one message to the helper.
+pub const ADDRESSES_PER_MESSAGE: usize = 1000;
 
 /// Time for which a pod that has left the mesh still accepts connections of other proxies.
 pub const INBOUND_LINGER: Duration = Duration::from_secs(3);
@@ -48,8 +61,12 @@ pub const PLUGIN_PAUSE: Duration = Duration::from_millis(100);
 /// Interval for checking that the network plugin is still configured.
 pub const PLUGIN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Time for which the start of a pod waits for its registration in the catalog. The pod then joins the mesh later.
+/// Time for which a request of the network plugin waits for the registration of its pod in the catalog.
 pub const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time after which a pod starts without a registration, and joins the mesh later. It does not apply if plain connections are
+/// refused.
+pub const UNREGISTERED_MAX: Duration = Duration::from_secs(300);
 
 /// Interval for counting callers from outside of the mesh.
 pub const OUTSIDE_INTERVAL: Duration = Duration::from_secs(10);

@@ -12,7 +12,15 @@
 //!         oifname "lo" return
 //!         # Only with Envoy, whose own connections use mutual TLS.
 //!         tcp dport { 15008, 20000 } return
-//!         tcp flags & (fin | syn | rst | ack) == syn redirect to :15001
+//!         # Without the address while the set is filled, and if destinations outside of the mesh are forbidden.
+//!         ip daddr @mesh tcp flags & (fin | syn | rst | ack) == syn redirect to :15001
+//!     }
+//!     set mesh { type ipv4_addr; }
+//!     # The proxy connects to the pod with the address of the caller. `routing` delivers packets with this mark locally.
+//!     chain replies {
+//!         type route hook output priority mangle;
+//!         meta mark 0x434f4e49 ct state new ct mark set 0x434f4e49
+//!         ct mark 0x434f4e49 meta mark set 0x434f4e49
 //!     }
 //!     set outside {
 //!         type ipv4_addr; flags dynamic, timeout; timeout 1h; size 1024;
@@ -31,7 +39,9 @@
 //! }
 //! ```
 //!
-//! A table for IPv6 refuses the same connections. The address of the node does not identify the kubelet, because kube-proxy gives
+//! A table for IPv6 redirects and refuses the same connections.
+//!
+//! The address of the node does not identify the kubelet, because kube-proxy gives
 //! it to connections that it forwards. A rule in the network namespace of the node therefore reserves the node's default time to
 //! live (TTL), and one less for network plugins that count a hop, for root processes of the node:
 //!
@@ -46,17 +56,19 @@
 //! The messages are those of `linux/netfilter/nf_tables.h`.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 
 use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket};
 
-use crate::limits::{MARK, OUTBOUND_PORT};
+use crate::destinations::{Change, Redirection};
+use crate::limits::{CALLER_MARK, MARK, OUTBOUND_PORT};
 
 const TABLE: &str = "concord-mesh";
 const OUTPUT: &str = "output";
 const INPUT: &str = "input";
 const POSTROUTING: &str = "postrouting";
+const REPLIES: &str = "replies";
 
 const HEADER_BYTES: usize = 16;
 /// `NFNL_SUBSYS_NFTABLES`.
@@ -64,13 +76,10 @@ const NFTABLES: u16 = 10;
 const BATCH_BEGIN: u16 = 0x10;
 const BATCH_END: u16 = 0x11;
 const ERROR: u16 = 2;
-/// Family of messages about IPv4.
-const IPV4: u8 = 2;
-/// Family of messages about IPv6.
-const IPV6: u8 = 10;
-const REQUEST: u16 = 0x1;
-const ACKNOWLEDGE: u16 = 0x4;
-const CREATE: u16 = 0x400;
+const IPV4: u8 = Family::V4 as u8;
+pub(crate) const REQUEST: u16 = 0x1;
+pub(crate) const ACKNOWLEDGE: u16 = 0x4;
+pub(crate) const CREATE: u16 = 0x400;
 const APPEND: u16 = 0x800;
 const NESTED: u16 = 0x8000;
 
@@ -89,13 +98,17 @@ const DELETE_RULE: u16 = 8;
 const NEW_SET: u16 = 9;
 const NEW_ELEMENT: u16 = 12;
 const GET_ELEMENT: u16 = 13;
+const DELETE_ELEMENT: u16 = 14;
 
+/// Set of the addresses in the mesh.
+const MESH: &str = "mesh";
 /// Set of callers from outside of the mesh.
 const OUTSIDE: &str = "outside";
 /// Flags of a set whose elements rules add, and which expire.
 const DYNAMIC_WITH_TIMEOUT: u32 = 0x30;
 /// Type of the elements, for `nft`.
 const IPV4_ADDRESS: u32 = 7;
+const IPV6_ADDRESS: u32 = 8;
 
 /// Hook for packets to local processes.
 const HOOK_INPUT: u32 = 1;
@@ -105,6 +118,8 @@ const HOOK_OUTPUT: u32 = 3;
 const HOOK_POSTROUTING: u32 = 4;
 /// Priority of destination translation.
 const PRIORITY_DSTNAT: u32 = -100_i32 as u32;
+/// Priority after connection tracking and before translation.
+const PRIORITY_MANGLE: u32 = -150_i32 as u32;
 /// Priority of filters.
 const PRIORITY_FILTER: u32 = 0;
 const REGISTER: u32 = 1;
@@ -115,6 +130,9 @@ const META_INPUT_NAME: u32 = 6;
 const META_OUTPUT_NAME: u32 = 7;
 const META_USER: u32 = 10;
 const META_PROTOCOL: u32 = 16;
+const CONNECTION_STATE: u32 = 0;
+const CONNECTION_MARK: u32 = 3;
+const STATE_NEW: u32 = 8;
 const TCP: u8 = 6;
 const NETWORK_HEADER: u32 = 1;
 const TRANSPORT_HEADER: u32 = 2;
@@ -136,26 +154,108 @@ const SYN: u8 = 0b10;
 /// Length of an interface name in the kernel.
 const INTERFACE_NAME_BYTES: usize = 16;
 
+/// Version of IP, with its number in messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Family {
+    V4 = 2,
+    V6 = 10,
+}
+
+impl Family {
+    /// Returns the families of a pod.
+    pub(crate) fn all(has_ipv6: bool) -> &'static [Self] {
+        if has_ipv6 { &[Self::V4, Self::V6] } else { &[Self::V4] }
+    }
+
+    /// Returns a message for this family. The family follows the header.
+    fn convert(self, mut message: Vec<u8>) -> Vec<u8> {
+        message[HEADER_BYTES] = self as u8;
+        message
+    }
+
+    /// Returns the position and length of the destination address in a header.
+    fn destination(self) -> (u32, u32) {
+        match self {
+            Self::V4 => (16, 4),
+            Self::V6 => (24, 16),
+        }
+    }
+
+    /// Returns the bytes of an address, if it has this family.
+    fn bytes(self, address: &IpAddr) -> Option<Vec<u8>> {
+        match address {
+            IpAddr::V4(address) => (self == Self::V4).then(|| address.octets().to_vec()),
+            IpAddr::V6(address) => (self == Self::V6).then(|| address.octets().to_vec()),
+        }
+    }
+}
+
 /// Rules for connections to a pod from outside of the mesh.
 pub(crate) struct Inbound<'a> {
     /// Ports that accept all callers.
     pub open_ports: &'a [u16],
     /// Addresses with which the node calls the pod.
     pub node: &'a [Ipv4Addr],
-    /// Ports that the node may call; `None` for all.
-    pub probe_ports: Option<&'a [u16]>,
+    /// Ports that the node may call.
+    pub probe_ports: &'a [u16],
     /// Time to live that [`reserve_ttl`] has reserved, if other connections are refused. Otherwise they are only counted.
     pub refuses_without_ttl: Option<u8>,
 }
 
-/// Redirects new connections in the namespace of this thread, except those to the `direct` ports. Replaces earlier rules.
-pub(crate) fn redirect(direct: &[u16]) -> io::Result<()> {
-    let mut messages = without_redirection();
-    messages.push(accept(OUTPUT, &[load_meta(META_OUTPUT_NAME), equals(&interface("lo"))]));
-    messages.extend(direct.iter().map(|port| accept(OUTPUT, &[is_to_port(*port)])));
-    let redirect = [load_value(&OUTBOUND_PORT.to_be_bytes()), redirect_to_register()];
-    messages.push(rule(OUTPUT, &[&is_new_connection()[..], &redirect].concat()));
-    send(&messages)
+/// Redirects new connections in the namespace of this thread. Replaces earlier rules.
+pub(crate) fn redirect(redirection: &Redirection) -> io::Result<()> {
+    send_for(redirection.has_ipv6, |family| {
+        let mut messages = without_redirection();
+        messages.push(message(NEW_SET, CREATE, &mesh_addresses(family)));
+        messages.push(accept(OUTPUT, &[load_meta(META_OUTPUT_NAME), equals(&interface("lo"))]));
+        messages.extend(redirection.direct.iter().map(|port| accept(OUTPUT, &[is_to_port(*port)])));
+        let mut expressions = is_new_connection().to_vec();
+        if redirection.is_selective {
+            expressions.push(load_header(NETWORK_HEADER, family.destination()));
+            expressions.push(expression("lookup", &[text(1, MESH), number(2, REGISTER)].concat()));
+        }
+        expressions.extend([load_value(&OUTBOUND_PORT.to_be_bytes()), redirect_to_register()]);
+        messages.push(rule(OUTPUT, &expressions));
+        messages
+    })
+}
+
+/// Changes the addresses of the mesh in the namespace of this thread.
+pub(crate) fn change_destinations(change: &Change) -> io::Result<()> {
+    send_for(change.has_ipv6, |family| {
+        let set = [text(1, TABLE), text(2, MESH)].concat();
+        let list = |kind: u16, flags: u16, addresses: &[IpAddr]| {
+            let element = |bytes: Vec<u8>| nested(1, &[nested(1, &[attribute(1, &bytes)])]);
+            let elements: Vec<_> = addresses.iter().filter_map(|it| family.bytes(it)).map(element).collect();
+            (!elements.is_empty()).then(|| message(kind, flags, &[set.clone(), nested(3, &elements)].concat()))
+        };
+        let messages = [
+            Some(message(NEW_SET, CREATE, &mesh_addresses(family))),
+            change.clears.then(|| message(DELETE_ELEMENT, 0, &set)),
+            list(NEW_ELEMENT, CREATE, &change.added),
+            // Deleting a missing element is an error, and during an update two proxies make each change.
+            list(NEW_ELEMENT, CREATE, &change.removed),
+            list(DELETE_ELEMENT, 0, &change.removed),
+        ];
+        messages.into_iter().flatten().collect()
+    })
+}
+
+/// Gives [`CALLER_MARK`] to the replies to sockets with this mark, in the namespace of this thread.
+pub(crate) fn mark_replies(has_ipv6: bool) -> io::Result<()> {
+    let mark = CALLER_MARK.to_ne_bytes();
+    let mark_connection = expression("ct", &[number(2, CONNECTION_MARK), number(4, REGISTER)].concat());
+    let mark_packet = expression("meta", &[number(2, META_MARK), number(3, REGISTER)].concat());
+    let is_new = [load_connection(CONNECTION_STATE), equals(&STATE_NEW.to_ne_bytes())].concat();
+    send_for(has_ipv6, |_| {
+        vec![
+            message(NEW_TABLE, CREATE, &text(1, TABLE)),
+            message(NEW_CHAIN, CREATE, &chain(REPLIES, "route", HOOK_OUTPUT, PRIORITY_MANGLE)),
+            message(DELETE_RULE, 0, &[text(1, TABLE), text(2, REPLIES)].concat()),
+            rule(REPLIES, &[is_new.clone(), load_meta(META_MARK), equals(&mark), mark_connection.clone()]),
+            rule(REPLIES, &[load_connection(CONNECTION_MARK), equals(&mark), mark_packet.clone()]),
+        ]
+    })
 }
 
 /// Counts or refuses connections from outside of the mesh in the namespace of this thread. Replaces earlier rules.
@@ -166,35 +266,37 @@ pub(crate) fn filter(inbound: &Inbound<'_>) -> io::Result<()> {
     let mut messages = exceptions.clone();
     let load_source = load_header(NETWORK_HEADER, SOURCE_ADDRESS);
     let has_ttl = inbound.refuses_without_ttl.map(|ttl| has_ttl(ttl.saturating_sub(1), ttl)).unwrap_or_default();
-    let ports =
-        inbound.probe_ports.map_or_else(|| vec![Vec::new()], |ports| ports.iter().copied().map(is_to_port).collect());
+    let ports: Vec<_> = inbound.probe_ports.iter().copied().map(is_to_port).collect();
     for (address, port) in inbound.node.iter().flat_map(|address| ports.iter().map(move |port| (address, port))) {
         messages.push(accept(INPUT, &[load_source.clone(), equals(&address.octets()), port.clone(), has_ttl.clone()]));
     }
     messages.push(message(NEW_SET, CREATE, &callers_from_outside()));
     messages.push(rule(INPUT, &[&is_new_connection()[..], &[load_source, count_register()]].concat()));
     if inbound.refuses_without_ttl.is_none() {
-        accept_ipv6();
+        accept_ipv6()?;
         return send(&messages);
     }
     let refusal = rule(INPUT, &[&is_new_connection()[..], &[reject_with_reset()]].concat());
     messages.push(refusal.clone());
     // Pods without an IPv6 address from Kubernetes still have a link-local one.
     if std::fs::exists("/proc/thread-self/net/if_inet6")? {
-        messages.extend(exceptions.into_iter().chain([refusal]).map(for_ipv6));
+        messages.extend(exceptions.into_iter().chain([refusal]).map(|message| Family::V6.convert(message)));
     }
     send(&messages)
 }
 
 /// Accepts all connections in the namespace of this thread again.
 pub(crate) fn accept_all() -> io::Result<()> {
-    accept_ipv6();
+    accept_ipv6()?;
     send(&empty_chain(INPUT, HOOK_INPUT))
 }
 
-fn accept_ipv6() {
-    // The table only exists where connections were refused.
-    let _ = send(&[for_ipv6(message(DELETE_TABLE, 0, &text(1, TABLE)))]);
+fn accept_ipv6() -> io::Result<()> {
+    // The chain only exists where connections were refused.
+    if !has_chain(Family::V6, INPUT)? {
+        return Ok(());
+    }
+    send(&[Family::V6.convert(message(DELETE_RULE, 0, &[text(1, TABLE), text(2, INPUT)].concat()))])
 }
 
 /// Reserves a time to live for connections of root processes, in the namespace of this thread, which is that of the node.
@@ -209,9 +311,13 @@ pub(crate) fn reserve_ttl(ttl: u8) -> io::Result<()> {
 
 /// Returns whether the namespace of this thread has the chain of [`reserve_ttl`].
 pub(crate) fn reserves_ttl() -> io::Result<bool> {
+    has_chain(Family::V4, POSTROUTING)
+}
+
+fn has_chain(family: Family, name: &str) -> io::Result<bool> {
     let socket = open()?;
-    let names = [text(1, TABLE), text(3, POSTROUTING)].concat();
-    let request = packet(NFTABLES << 8 | GET_CHAIN, REQUEST, 0, IPV4, 0, &names);
+    let names = [text(1, TABLE), text(3, name)].concat();
+    let request = packet(NFTABLES << 8 | GET_CHAIN, REQUEST, 0, family as u8, 0, &names);
     sendto(socket.as_raw_fd(), &request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
     let mut buffer = vec![0; 8192];
     let count = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
@@ -274,7 +380,7 @@ fn is_new_connection() -> [Vec<u8>; 5] {
 
 /// Redirects no more connections in the namespace of this thread. Those that are open continue.
 pub(crate) fn stop_redirecting() -> io::Result<()> {
-    send(&without_redirection())
+    send_for(has_chain(Family::V6, OUTPUT)?, |_| without_redirection())
 }
 
 /// Returns the messages that leave a chain which redirects nothing. It stays until the pod ends, because the kernel translates the
@@ -301,6 +407,12 @@ fn open() -> io::Result<OwnedFd> {
     Ok(socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkNetFilter)?)
 }
 
+/// Sends the messages of each family of a pod as one transaction.
+fn send_for(has_ipv6: bool, messages: impl Fn(Family) -> Vec<Vec<u8>>) -> io::Result<()> {
+    let of = |family: &Family| messages(*family).into_iter().map(|it| family.convert(it)).collect::<Vec<_>>();
+    send(&Family::all(has_ipv6).iter().flat_map(of).collect::<Vec<_>>())
+}
+
 /// Sends messages as one transaction and waits for the result.
 fn send(messages: &[Vec<u8>]) -> io::Result<()> {
     let socket = open()?;
@@ -323,7 +435,7 @@ fn send(messages: &[Vec<u8>]) -> io::Result<()> {
 }
 
 /// Reads acknowledgements. Returns their number, or the first error.
-fn check(bytes: &[u8]) -> io::Result<usize> {
+pub(crate) fn check(bytes: &[u8]) -> io::Result<usize> {
     let mut count = 0;
     for (_, body) in messages(bytes).filter(|(kind, _)| *kind == ERROR) {
         let code = body.first_chunk().map(|code| i32::from_ne_bytes(*code)).unwrap_or_default();
@@ -376,7 +488,7 @@ fn elements(body: &[u8]) -> Vec<(Ipv4Addr, u64)> {
 }
 
 /// Encodes a netlink message with the header of netfilter.
-fn packet(kind: u16, flags: u16, sequence: u32, family: u8, resource: u16, body: &[u8]) -> Vec<u8> {
+pub(crate) fn packet(kind: u16, flags: u16, sequence: u32, family: u8, resource: u16, body: &[u8]) -> Vec<u8> {
     let mut packet = Vec::with_capacity(HEADER_BYTES + 4 + body.len());
     packet.extend(((HEADER_BYTES + 4 + body.len()) as u32).to_ne_bytes());
     packet.extend(kind.to_ne_bytes());
@@ -393,14 +505,8 @@ fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
     packet(NFTABLES << 8 | kind, REQUEST | ACKNOWLEDGE | flags, 0, IPV4, 0, body)
 }
 
-/// Returns a message for IPv6 instead of IPv4. The family follows the header.
-fn for_ipv6(mut message: Vec<u8>) -> Vec<u8> {
-    message[HEADER_BYTES] = IPV6;
-    message
-}
-
 /// Encodes an attribute, padded to four bytes.
-fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
+pub(crate) fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
     let mut attribute = Vec::with_capacity(4 + value.len().next_multiple_of(4));
     attribute.extend(((4 + value.len()) as u16).to_ne_bytes());
     attribute.extend(kind.to_ne_bytes());
@@ -442,6 +548,13 @@ fn callers_from_outside() -> Vec<u8> {
     .concat()
 }
 
+/// Describes the set of the addresses in the mesh.
+fn mesh_addresses(family: Family) -> Vec<u8> {
+    let kind = if family == Family::V4 { IPV4_ADDRESS } else { IPV6_ADDRESS };
+    [text(1, TABLE), text(2, MESH), number(4, kind), number(5, family.destination().1), number(10, family as u32)]
+        .concat()
+}
+
 fn rule(chain: &str, expressions: &[Vec<u8>]) -> Vec<u8> {
     message(NEW_RULE, CREATE | APPEND, &[text(1, TABLE), text(2, chain), nested(4, expressions)].concat())
 }
@@ -452,6 +565,10 @@ fn expression(name: &str, body: &[u8]) -> Vec<u8> {
 
 fn load_meta(key: u32) -> Vec<u8> {
     expression("meta", &[number(1, REGISTER), number(2, key)].concat())
+}
+
+fn load_connection(key: u32) -> Vec<u8> {
+    expression("ct", &[number(1, REGISTER), number(2, key)].concat())
 }
 
 /// Loads bytes of a header into the register.

@@ -1,21 +1,27 @@
 //! Serves one pod: its outgoing connections, and those of other proxies to it.
 
 use std::io;
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Instant;
 
 use proxy::follow::pause;
+use proxy::limits::TRIES_MAX;
 use proxy::metrics::Purpose;
-use proxy::{AccessLog, Candidates, Identity, Monitor, inbound, outbound};
+use proxy::{AccessLog, Candidates, Identity, Monitor, inbound, outbound, tunnel};
 use socket2::SockRef;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::NodeProxy;
-use crate::limits::{AGENT_PORTS, CONNECT_TIMEOUT, FAILURES_LOGGED, INBOUND_LINGER, OUTBOUND_PORT};
+use crate::destinations::PodDestinations;
+use crate::limits::{
+    AGENT_PORTS, CONNECT_TIMEOUT, EJECTION, ENDPOINT_TIMEOUT, FAILURES_LOGGED, INBOUND_LINGER, OUTBOUND_PORT,
+};
 use crate::pods::{Pod, Ports, port_of};
+use crate::sockets::Listeners;
 
 /// Serves a pod until `stop` is cancelled, then removes its redirection. Open connections continue. `joining` is dropped when the pod
 /// is served or was tried once, and `left` when the redirection is removed.
@@ -28,7 +34,7 @@ pub(crate) async fn serve(
     left: DropGuard,
 ) {
     let Pod { service, namespace, ports, .. } = pod.read().unwrap_or_else(PoisonError::into_inner).clone();
-    let Some(listeners) = stop.run_until_cancelled(join(&node, &uid, &ports, joining)).await else {
+    let Some((ipv4, ipv6)) = stop.run_until_cancelled(join(&node, &uid, &ports, joining)).await else {
         // The helper may know the network namespace, which may exist no longer.
         let _ = node.sockets.leave(&uid).await;
         node.unserved.insert(&uid, &namespace);
@@ -36,45 +42,38 @@ pub(crate) async fn serve(
     };
     node.unserved.remove(&uid);
     tracing::info!(target: "agent::proxy", service, pod = uid, "a pod joined the mesh");
-    node.joined.send_if_modified(|joined| joined.insert(uid.clone()));
     let identity = node.identity(&service);
     let served = Arc::new(PodProxy { uid, pod, service, identity, node });
-    let [outgoing, incoming] = listeners;
-    let handle_outgoing = |stream, address| {
-        let served = Arc::clone(&served);
-        async move { served.handle_outgoing(stream, address).await }
-    };
-    let handle_incoming = |stream, address| {
-        let served = Arc::clone(&served);
-        async move { served.handle_incoming(stream, address).await }
-    };
-    let connections = &served.node.connections;
     let (outgoing_ends, incoming_ends) = (CancellationToken::new(), CancellationToken::new());
-    let (end_outgoing, end_incoming) = (outgoing_ends.clone(), incoming_ends.clone());
+    let destinations = PodDestinations::new(&served.node, &served.uid, ports.redirection(ipv6.is_some()));
     let leave = async {
-        stop.cancelled().await;
+        let announce = || {
+            served.node.joined.send_if_modified(|joined| joined.insert(served.uid.clone()));
+        };
+        destinations.follow(&stop, announce).await;
         // The listeners are open until the redirection is gone, so that no connection is refused.
         if let Err(error) = served.node.sockets.leave(&served.uid).await {
             tracing::info!(target: "agent::proxy", pod = served.uid, %error, "cannot remove the redirection of a pod");
         }
         served.node.joined.send_if_modified(|joined| joined.remove(&served.uid));
         served.node.unserved.insert(&served.uid, &namespace);
-        end_outgoing.cancel();
+        outgoing_ends.cancel();
         drop(left);
         // Other nodes may not know yet that the pod has left the mesh.
         sleep(INBOUND_LINGER).await;
-        end_incoming.cancel();
+        incoming_ends.cancel();
     };
-    // A listener is closed as soon as it is no longer served, because another proxy may share its port.
-    let accept_outgoing =
-        async move { proxy::accept(connections, &{ outgoing }, &outgoing_ends, handle_outgoing).await };
-    let accept_incoming =
-        async move { proxy::accept(connections, &{ incoming }, &incoming_ends, handle_incoming).await };
-    tokio::join!(accept_outgoing, accept_incoming, leave);
+    let accept = |listeners| served.accept(listeners, &outgoing_ends, &incoming_ends);
+    tokio::join!(accept(Some(ipv4)), accept(ipv6), leave);
 }
 
 /// Redirects the connections of a pod. Retries until the pod runs.
-async fn join(node: &NodeProxy, uid: &str, ports: &Ports, mut joining: Option<mpsc::Sender<()>>) -> [TcpListener; 2] {
+async fn join(
+    node: &NodeProxy,
+    uid: &str,
+    ports: &Ports,
+    mut joining: Option<mpsc::Sender<()>>,
+) -> (Listeners, Option<Listeners>) {
     let mut failures = 0;
     loop {
         match node.sockets.join(uid, ports.clone()).await {
@@ -104,26 +103,49 @@ impl PodProxy {
         Monitor::new(&self.node.metrics, &AccessLog::default(), &self.service, purpose)
     }
 
+    /// Accepts the connections of each direction until its token is canceled.
+    async fn accept(
+        self: &Arc<Self>,
+        listeners: Option<Listeners>,
+        outgoing_ends: &CancellationToken,
+        incoming_ends: &CancellationToken,
+    ) {
+        let Some(Listeners { outgoing, incoming }) = listeners else { return };
+        let handle_outgoing = |stream, address| Arc::clone(self).handle_outgoing(stream, address);
+        let handle_incoming = |stream, address| Arc::clone(self).handle_incoming(stream, address);
+        let connections = &self.node.connections;
+        // A listener is closed as soon as it is no longer served, because another proxy may share its port.
+        tokio::join!(
+            async move { proxy::accept(connections, &{ outgoing }, outgoing_ends, handle_outgoing).await },
+            async move { proxy::accept(connections, &{ incoming }, incoming_ends, handle_incoming).await },
+        );
+    }
+
     /// Returns the address in the pod that a caller asks for with a server name.
-    fn target(&self, server_name: &str) -> Result<SocketAddrV4, &'static str> {
+    fn target(&self, caller: IpAddr, server_name: &str) -> Result<SocketAddr, &'static str> {
         let pod = self.pod.read().unwrap_or_else(PoisonError::into_inner);
         let port = port_of(server_name).unwrap_or(pod.port);
         if pod.is_envoys(port) {
             return Err("calls to this port must go through Envoy");
         }
-        Ok(SocketAddrV4::new(pod.address.ok_or("the address of the pod is not known yet")?, port))
+        Ok(SocketAddr::new(pod.address_like(caller).ok_or("the address of the pod is not known yet")?, port))
     }
 
-    async fn connect(&self, address: SocketAddrV4) -> io::Result<TcpStream> {
-        match timeout(CONNECT_TIMEOUT, self.node.sockets.connect(&self.uid, address)).await {
-            Ok(connected) => connected,
-            Err(_) => Err(io::ErrorKind::TimedOut.into()),
-        }
+    /// Connects to an address as the pod, or to the pod as a `caller`.
+    async fn connect(&self, caller: Option<IpAddr>, address: SocketAddr) -> io::Result<TcpStream> {
+        let connected = timeout(CONNECT_TIMEOUT, self.node.sockets.connect(&self.uid, caller, address)).await??;
+        tunnel::tune(&connected)?;
+        tunnel::reset_on_close(&connected, true);
+        Ok(connected)
     }
 
     /// Serves a redirected connection of the pod.
-    async fn handle_outgoing(self: &Arc<Self>, stream: TcpStream, address: SocketAddr) {
-        let original = SockRef::from(&stream).original_dst_v4().ok().and_then(|address| address.as_socket_ipv4());
+    async fn handle_outgoing(self: Arc<Self>, stream: TcpStream, address: SocketAddr) {
+        // Unless both ends close the connection, it must not look complete, also if this process is killed.
+        tunnel::reset_on_close(&stream, true);
+        let socket = SockRef::from(&stream);
+        let original = if address.is_ipv4() { socket.original_dst_v4() } else { socket.original_dst_v6() };
+        let original = original.ok().and_then(|address| address.as_socket());
         // Without a redirection, a process in the pod has connected directly to the proxy.
         let Some(destination) = original.filter(|original| original.port() != OUTBOUND_PORT) else { return };
         let handled = match self.node.pods().find(&self.uid, destination) {
@@ -138,46 +160,53 @@ impl PodProxy {
 
     /// Connects to an instance in the mesh.
     async fn call(
-        self: &Arc<Self>,
+        &self,
         stream: TcpStream,
         address: SocketAddr,
-        instances: Vec<proxy::Instance>,
+        mut instances: Vec<proxy::Instance>,
     ) -> Result<(), String> {
+        let ejected = || self.node.ejected.lock().unwrap_or_else(PoisonError::into_inner);
+        {
+            let mut ejected = ejected();
+            ejected.retain(|_, since| since.elapsed() < EJECTION);
+            instances.sort_by_key(|instance| ejected.get(&instance.address).copied());
+        }
+        instances.truncate(TRIES_MAX);
         let service = instances.first().map(|instance| instance.service.clone()).unwrap_or_default();
         let _permit = self.identity.protections().admit_call(&service).await?;
         let monitor = self.monitor(Purpose::Upstream { service, datacenter: String::new() });
-        let candidates = Candidates::in_random_order(instances, CONNECT_TIMEOUT);
-        let dial = |address: String| {
-            let served = Arc::clone(self);
-            async move { served.connect(address.parse().map_err(io::Error::other)?).await }
+        let connect_timeout = if instances.len() > 1 { ENDPOINT_TIMEOUT } else { CONNECT_TIMEOUT };
+        let candidates = Candidates { instances, connect_timeout };
+        let dial =
+            |address: String| async move { self.connect(None, address.parse().map_err(io::Error::other)?).await };
+        let eject = |address: &str| {
+            ejected().insert(address.to_owned(), Instant::now());
         };
-        outbound::handle(&self.identity, &monitor, (stream, address), &candidates, dial, |_: &str| {}).await
+        outbound::handle(&self.identity, &monitor, (stream, address), &candidates, dial, eject).await
     }
 
     /// Connects to a destination outside of the mesh, without TLS.
-    async fn pass(&self, mut stream: TcpStream, destination: SocketAddrV4) -> io::Result<()> {
+    async fn pass(&self, mut stream: TcpStream, destination: SocketAddr) -> io::Result<()> {
         let has_envoy = self.pod.read().unwrap_or_else(PoisonError::into_inner).ports.envoy.is_some();
         // Envoy gets its configuration from an agent, which is outside of the mesh.
         if !(has_envoy && AGENT_PORTS.contains(&destination.port())) {
             self.identity.protections().check_outside().await.map_err(io::Error::other)?;
         }
-        let mut connected = self.connect(destination).await?;
+        let mut connected = self.connect(None, destination).await?;
         stream.set_nodelay(true)?;
-        connected.set_nodelay(true)?;
-        // An end that breaks is the business of the applications.
-        let _ = proxy::splice(&mut stream, &mut connected).await;
+        let copied = tunnel::copy(&mut stream, &mut connected).await;
+        tunnel::pass_on_end(&copied, [&stream, &connected]);
         Ok(())
     }
 
     /// Serves a connection of another proxy.
-    async fn handle_incoming(self: &Arc<Self>, stream: TcpStream, address: SocketAddr) {
-        let monitor = self.monitor(Purpose::Public);
-        let served = Arc::clone(self);
+    async fn handle_incoming(self: Arc<Self>, stream: TcpStream, address: SocketAddr) {
+        tunnel::reset_on_close(&stream, true);
+        let (monitor, served) = (self.monitor(Purpose::Public), &self);
         let connect = |server_name: String| async move {
-            let target = served.target(&server_name)?;
-            let connected = served.connect(target).await;
+            let target = served.target(address.ip(), &server_name)?;
+            let connected = served.connect(Some(address.ip()), target).await;
             let connected = connected.map_err(|error| format!("cannot connect to the pod at {target}: {error}"))?;
-            connected.set_nodelay(true).map_err(|error| error.to_string())?;
             Ok((connected, target.to_string()))
         };
         inbound::log_refusal(address, inbound::handle(&self.identity, &monitor, stream, address, connect).await);

@@ -1,12 +1,14 @@
 //! The pods of the mesh, as the operator has registered them in the catalog. Pure.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, RandomState};
+use std::net::{IpAddr, SocketAddr};
 
 use model::{CheckServiceNode, Json, Status, VIRTUAL_ADDRESS_TAG, mesh_pod};
-use proxy::{Instance, join};
+use proxy::Instance;
 use serde::{Deserialize, Serialize};
+
+use crate::destinations::Redirection;
 
 /// Filter expression for the registrations of pods, and for those that name the namespaces.
 pub(crate) const FILTER: &str = "(Service.Kind == \"connect-proxy\" and \"concord-pod-uid\" in Service.Meta) \
@@ -16,12 +18,24 @@ pub(crate) const FILTER: &str = "(Service.Kind == \"connect-proxy\" and \"concor
 /// Ports of a pod that plain connections can reach.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 pub(crate) struct Ports {
-    /// Ports that the kubelet calls; `None` if an older operator does not name them.
-    pub probes: Option<Vec<u16>>,
+    /// Ports that the kubelet calls.
+    pub probes: Vec<u16>,
     /// Ports that accept all callers.
     pub plaintext: Vec<u16>,
+    /// All ports do.
+    pub is_open: bool,
+    /// Ports outside of the mesh: they accept all callers, and pods of the mesh call them without TLS.
+    pub excluded: Vec<u16>,
     /// Port of Envoy for other proxies, if it runs in the pod.
     pub envoy: Option<u16>,
+}
+
+impl Ports {
+    /// Returns the rules that redirect all connections of the pod, except those of its Envoy.
+    pub(crate) fn redirection(&self, has_ipv6: bool) -> Redirection {
+        let direct = self.envoy.into_iter().flat_map(|envoy| [mesh_pod::PORT, envoy]).collect();
+        Redirection { direct, is_selective: false, has_ipv6 }
+    }
 }
 
 /// A pod.
@@ -33,8 +47,8 @@ pub(crate) struct Pod {
     pub namespace: String,
     /// Ports that plain connections can reach.
     pub ports: Ports,
-    /// Address of the pod; none while it starts.
-    pub address: Option<Ipv4Addr>,
+    /// Addresses of the pod, the primary one first; none while it starts.
+    pub addresses: Vec<IpAddr>,
     /// Service that it represents.
     pub service: String,
     /// Port of the service; 0 for none.
@@ -50,7 +64,12 @@ impl Pod {
     pub(crate) fn continues_as(&self, next: &Self) -> bool {
         self.service == next.service
             && self.ports == next.ports
-            && (self.address.is_none() || self.address == next.address)
+            && (self.addresses.is_empty() || self.addresses.first() == next.addresses.first())
+    }
+
+    /// Returns the address of the pod with the same version of IP as another address.
+    pub(crate) fn address_like(&self, other: IpAddr) -> Option<IpAddr> {
+        self.addresses.iter().copied().find(|own| own.is_ipv4() == other.is_ipv4())
     }
 
     /// Returns whether Envoy handles the calls to a port. It does so only for the port of the service.
@@ -58,13 +77,18 @@ impl Pod {
         self.ports.envoy.is_some() && self.port == port
     }
 
-    /// Returns the proxy for a port of the pod, if it has one.
-    fn instance(&self, port: u16) -> Option<Instance> {
+    /// Returns the proxy for a port of the pod, if it has one. `dialed` is the address that the caller has used.
+    fn instance(&self, dialed: IpAddr, port: u16) -> Option<Instance> {
         let (service, datacenter) = (&self.service, &self.datacenter);
         let node_proxy = (!self.node.is_empty()).then_some(mesh_pod::PORT);
-        let proxy = if self.is_envoys(port) { self.ports.envoy } else { node_proxy };
+        let (address, proxy) = if self.is_envoys(port) {
+            // Envoy only listens on the primary address.
+            (self.addresses.first().copied(), self.ports.envoy)
+        } else {
+            (self.address_like(dialed), node_proxy)
+        };
         Some(Instance {
-            address: join(&self.address?.to_string(), proxy?.into()),
+            address: SocketAddr::new(address?, proxy?).to_string(),
             service: service.clone(),
             server_name: format!("port-{port}.{service}.default.{datacenter}.internal"),
         })
@@ -97,11 +121,11 @@ pub(crate) struct Pods {
     /// Tags of [`mesh_pod::MEMBERS`], if the catalog has it.
     members: Option<BTreeSet<String>>,
     /// UIDs by the address of the pod.
-    addresses: HashMap<Ipv4Addr, String>,
+    addresses: HashMap<IpAddr, String>,
     /// UIDs of the pods behind each address of a Kubernetes Service.
-    services: HashMap<SocketAddrV4, Vec<(String, Route)>>,
+    services: HashMap<SocketAddr, Vec<(String, Route)>>,
     /// UIDs of the pods behind each virtual address of a service in Consul, `NAME.virtual.consul`.
-    virtual_addresses: HashMap<Ipv4Addr, Vec<String>>,
+    virtual_addresses: HashMap<IpAddr, Vec<String>>,
 }
 
 impl Pods {
@@ -119,9 +143,7 @@ impl Pods {
                 continue;
             }
             let Some((uid, pod, services)) = read_row(&row) else { continue };
-            if let Some(address) = pod.address {
-                pods.addresses.insert(address, uid.clone());
-            }
+            pods.addresses.extend(pod.addresses.iter().map(|address| (*address, uid.clone())));
             let tagged = row.service.tagged_addresses.get(VIRTUAL_ADDRESS_TAG);
             if let Some(address) = tagged.and_then(|tagged| tagged.address.parse().ok()) {
                 pods.virtual_addresses.entry(address).or_default().push(uid.clone());
@@ -142,54 +164,74 @@ impl Pods {
         })
     }
 
-    /// Returns the instances that a pod's connection to an address leads to; `None` if it does not lead into the mesh.
-    pub(crate) fn find(&self, caller: &str, destination: SocketAddrV4) -> Option<Vec<Instance>> {
-        if let Some(behind) = self.services.get(&destination) {
-            return self.choose(caller, behind);
+    /// Returns whether the pods of a namespace only start when they are registered. Those of the operator must not wait for it.
+    pub(crate) fn holds_back(&self, namespace: &str) -> bool {
+        let operator = self.members.iter().flatten().find_map(|tag| tag.strip_prefix(mesh_pod::OPERATOR));
+        operator.is_some_and(|operator| operator != namespace)
+    }
+
+    /// Returns all addresses that can lead into the mesh.
+    pub(crate) fn destinations(&self) -> BTreeSet<IpAddr> {
+        let services = self.services.keys().map(SocketAddr::ip);
+        self.addresses.keys().chain(self.virtual_addresses.keys()).copied().chain(services).collect()
+    }
+
+    /// Returns the instances that a pod's connection to an address leads to, in the order in which to try them; `None` if it
+    /// does not lead into the mesh.
+    pub(crate) fn find(&self, caller: &str, destination: SocketAddr) -> Option<Vec<Instance>> {
+        let (dialed, port) = (destination.ip(), destination.port());
+        if let Some(behind) = self.services.get(&SocketAddr::new(dialed, port)) {
+            return self.choose(caller, dialed, behind);
         }
-        if let Some(behind) = self.virtual_addresses.get(destination.ip()) {
+        if let Some(behind) = self.virtual_addresses.get(&dialed) {
             let ready = behind.iter().filter_map(|uid| self.all.get(uid)).filter(|pod| pod.is_ready);
-            return Some(ready.filter_map(|pod| pod.instance(pod.port)).collect());
+            let mut instances: Vec<_> = ready.filter_map(|pod| pod.instance(dialed, pod.port)).collect();
+            let random = RandomState::new();
+            instances.sort_by_cached_key(|instance| random.hash_one(&instance.address));
+            return Some(instances);
         }
-        let pod = self.all.get(self.addresses.get(destination.ip())?)?;
-        pod.instance(destination.port()).map(|instance| vec![instance])
+        let pod = self.all.get(self.addresses.get(&dialed)?).filter(|pod| !pod.ports.excluded.contains(&port))?;
+        pod.instance(dialed, port).map(|instance| vec![instance])
     }
 
     /// Returns the instances behind a Kubernetes Service for a caller; `None` if kube-proxy must handle the connection.
-    fn choose(&self, caller: &str, behind: &[(String, Route)]) -> Option<Vec<Instance>> {
+    fn choose(&self, caller: &str, dialed: IpAddr, behind: &[(String, Route)]) -> Option<Vec<Instance>> {
         let node = self.all.get(caller).map(|pod| &pod.node);
+        let (is_sticky, random) = (behind.iter().any(|(_, route)| route.is_sticky), RandomState::new());
+        // A sticky choice only changes when that pod leaves, or when one with a better rank appears.
+        let sticky = BuildHasherDefault::<DefaultHasher>::default();
+        let rank = |uid: &String| if is_sticky { sticky.hash_one((caller, uid)) } else { random.hash_one(uid) };
         let usable = behind.iter().filter_map(|(uid, route)| {
             let pod = self.all.get(uid).filter(|pod| !route.is_local || Some(&pod.node) == node)?;
-            Some((uid, pod.instance(route.port)?))
+            Some((std::cmp::Reverse(rank(uid)), pod.instance(dialed, route.port)?))
         });
-        let chosen: Vec<Instance> = if behind.iter().any(|(_, route)| route.is_sticky) {
-            // The choice only changes when that pod leaves, or when one with a higher rank appears.
-            let rank = |uid: &String| BuildHasherDefault::<DefaultHasher>::default().hash_one((caller, uid));
-            usable.max_by_key(|(uid, _)| rank(uid)).map(|(_, instance)| instance).into_iter().collect()
-        } else {
-            usable.map(|(_, instance)| instance).collect()
-        };
-        (!chosen.is_empty()).then_some(chosen)
+        let chosen: BTreeMap<_, _> = usable.collect();
+        (!chosen.is_empty()).then(|| chosen.into_values().collect())
     }
 }
 
-type Services = Vec<(SocketAddrV4, Route)>;
+type Services = Vec<(SocketAddr, Route)>;
 
 fn read_row(row: &CheckServiceNode) -> Option<(String, Pod, Services)> {
     let service = &row.service;
     let all = service.meta.as_ref()?;
     let meta = |name: &str| all.get(name).cloned();
-    let ports = |name: &str| Some(all.get(name)?.split(',').filter_map(|port| port.parse().ok()).collect());
+    let list = |name: &str| all.get(name).into_iter().flat_map(|list| list.split(','));
+    // A missing list has no ports.
+    let ports = |name: &str| list(name).filter_map(|port| port.parse().ok()).collect();
+    let addresses = [service.address.as_str()].into_iter().chain(list(mesh_pod::OTHER_ADDRESSES));
     let passing = |check: &std::sync::Arc<model::HealthCheck>| check.status == Status::Passing.as_str();
     let pod = Pod {
         node: meta(mesh_pod::KUBERNETES_NODE).or_else(|| meta(mesh_pod::ENVOY_NODE)).unwrap_or_default(),
         namespace: meta(mesh_pod::NAMESPACE).unwrap_or_default(),
         ports: Ports {
             probes: ports(mesh_pod::PROBE_PORTS),
-            plaintext: ports(mesh_pod::PLAINTEXT_PORTS).unwrap_or_default(),
+            plaintext: ports(mesh_pod::PLAINTEXT_PORTS),
+            is_open: list(mesh_pod::PLAINTEXT_PORTS).eq([mesh_pod::ALL_PORTS]),
+            excluded: ports(mesh_pod::EXCLUDED_PORTS),
             envoy: service.port.try_into().ok().filter(|_| !all.contains_key(mesh_pod::KUBERNETES_NODE)),
         },
-        address: service.address.parse().ok(),
+        addresses: addresses.filter_map(|address| address.parse().ok()).collect(),
         service: service.mesh_destination()?.to_string(),
         port: service.proxy["LocalServicePort"].as_u64().and_then(|port| port.try_into().ok()).unwrap_or_default(),
         is_ready: row.checks.iter().all(passing),
@@ -250,8 +292,8 @@ mod tests {
         let pod = &pods.all["a"];
         assert_eq!((pod.node.as_str(), pod.service.as_str(), pod.port), ("n1", "web", 8080));
         assert!(pod.continues_as(&Pod { is_ready: false, ..pod.clone() }));
-        assert!(Pod { address: None, ..pod.clone() }.continues_as(pod), "the address comes later");
-        assert!(!pod.continues_as(&Pod { address: Some(Ipv4Addr::LOCALHOST), ..pod.clone() }));
+        assert!(Pod { addresses: Vec::new(), ..pod.clone() }.continues_as(pod), "the address comes later");
+        assert!(!pod.continues_as(&Pod { addresses: vec![[127, 0, 0, 1].into()], ..pod.clone() }));
     }
 
     #[test]
@@ -262,7 +304,7 @@ mod tests {
         let found = pods.find("a", "240.0.0.1:80".parse().expect("an address")).expect("in the mesh");
         assert_eq!(found.len(), 1);
         assert!(found[0].server_name.starts_with("port-8080.web."), "{}", found[0].server_name);
-        assert_eq!(pods.all["b"].address, None, "it has no address yet");
+        assert!(pods.all["b"].addresses.is_empty(), "it has no address yet");
     }
 
     #[test]
@@ -297,10 +339,10 @@ mod tests {
         rows[1]["Service"]["Meta"][mesh_pod::KUBERNETES_NODE] = "n2".into();
         let pods = Pods::read(&json!(rows));
         let find = |caller: &str, port: u16| {
-            let found = pods.find(caller, SocketAddrV4::new(Ipv4Addr::new(10, 96, 0, 7), port)).expect("in the mesh");
+            let found = pods.find(caller, ([10, 96, 0, 7], port).into()).expect("in the mesh");
             found.into_iter().map(|instance| instance.address).collect::<Vec<_>>()
         };
-        assert_eq!((find("a", 80).len(), find("a", 80)), (1, find("a", 80)));
+        assert_eq!((0..64).map(|_| find("a", 80)).collect::<BTreeSet<_>>().len(), 1);
         let spread: BTreeSet<_> = (0..64).map(|caller| find(&caller.to_string(), 80)).collect();
         assert_eq!(spread.len(), 2, "callers are spread over the pods");
         assert_eq!([find("a", 81), find("b", 81)], [["10.0.0.1:15008"], ["10.0.0.2:15008"]]);
@@ -313,5 +355,13 @@ mod tests {
         let pods = Pods::read(&json!([{"Node": {"Node": "kubernetes"}, "Service": service, "Checks": []}]));
         let cases = [("a", "shop"), ("a", ""), ("b", "shop"), ("a", "bank")];
         assert_eq!(cases.map(|(uid, namespace)| pods.excludes(uid, namespace)), [false, false, true, true]);
+    }
+
+    #[test]
+    fn only_pods_beside_the_operator_start_without_it() {
+        let service = json!({"Service": mesh_pod::MEMBERS, "Tags": ["shop", "system", "operator/system"]});
+        let pods = Pods::read(&json!([{"Node": {"Node": "kubernetes"}, "Service": service, "Checks": []}]));
+        assert_eq!(["shop", "system"].map(|namespace| pods.holds_back(namespace)), [true, false]);
+        assert!(!Pods::read(&json!([])).holds_back("system"), "the namespace of the operator is unknown");
     }
 }

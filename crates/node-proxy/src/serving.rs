@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::NodeProxy;
-use crate::limits::REGISTRATION_TIMEOUT;
+use crate::limits::{REGISTRATION_TIMEOUT, UNREGISTERED_MAX};
 use crate::pod;
 use crate::pods::Pod;
 
@@ -29,6 +30,8 @@ struct State {
     leaving: BTreeMap<String, CancellationToken>,
     /// Pods whose start waits for this proxy, with their Kubernetes namespace once the helper knows their network namespace.
     starting: BTreeMap<String, Option<String>>,
+    /// Pods that cannot start without their registration, with the times of their first and last attempt.
+    held: BTreeMap<String, (Instant, Instant)>,
     /// The first pods have copies until each has been tried once.
     joining: Option<mpsc::Sender<()>>,
 }
@@ -64,6 +67,7 @@ impl Serving {
             served: BTreeMap::new(),
             leaving: BTreeMap::new(),
             starting: BTreeMap::new(),
+            held: BTreeMap::new(),
             joining: Some(joining),
         };
         Self { node, name: name.to_owned(), stop, tasks, state: Mutex::new(state) }
@@ -76,7 +80,7 @@ impl Serving {
     /// Starts and stops serving pods after a change.
     pub(crate) fn update(&self) {
         let pods = self.node.pods();
-        let State { served, leaving, starting, joining } = &mut *self.state();
+        let State { served, leaving, starting, joining, .. } = &mut *self.state();
         leaving.retain(|_, left| !left.is_cancelled());
         served.retain(|uid, served| {
             let mut pod = served.pod.write().unwrap_or_else(PoisonError::into_inner);
@@ -88,7 +92,7 @@ impl Serving {
             next.is_some()
         });
         for (uid, pod) in pods.all.iter().filter(|(_, pod)| pod.node == self.name) {
-            let has_network = starting.get(uid).map_or(pod.address.is_some(), Option::is_some);
+            let has_network = starting.get(uid).map_or(!pod.addresses.is_empty(), Option::is_some);
             if has_network && !served.contains_key(uid) {
                 let (pod, stop) = (Arc::new(RwLock::new(pod.clone())), self.stop.child_token());
                 let (node, left) = (Arc::clone(&self.node), CancellationToken::new());
@@ -123,11 +127,12 @@ impl Serving {
         self.node.retain_identities(&services.collect());
     }
 
-    /// Waits until a pod that starts is served. One that is not registered may start without the mesh, and joins later. If plain
-    /// connections are refused, it accepts no connections until then.
+    /// Waits until a pod that starts is served. One that is not registered must wait, so that a rollout does not replace pods that
+    /// callers know with pods that they do not. If it starts anyway, it joins later; if plain connections are refused, it accepts
+    /// none until then.
     ///
     /// # Errors
-    /// Fails when the helper does not respond.
+    /// Fails when the helper does not respond, or the pod must wait.
     pub(crate) async fn admit(&self, uid: &str, namespace: &str, network: OwnedFd) -> Result<(), String> {
         let former = {
             let mut state = self.state();
@@ -144,9 +149,6 @@ impl Serving {
         let mut joined = self.node.joined.subscribe();
         let is_served = entered.is_ok()
             && timeout(REGISTRATION_TIMEOUT, joined.wait_for(|joined| joined.contains(uid))).await.is_ok();
-        if entered.is_ok() && !is_served {
-            tracing::warn!(target: "agent::proxy", pod = uid, "a pod starts without the mesh, because it is not registered");
-        }
         let is_ours = {
             let mut state = self.state();
             state.starting.remove(uid);
@@ -161,7 +163,27 @@ impl Serving {
             let _ = self.node.sockets.leave(uid).await;
         }
         self.update();
-        entered.map_err(|error| error.to_string())
+        let is_refusing = entered.map_err(|error| error.to_string())?;
+        if is_served {
+            return Ok(());
+        }
+        // A registered pod that cannot join would wait in vain. It keeps the rules that could be set.
+        if !is_ours && self.node.pods().holds_back(namespace) && (is_refusing || self.held_for(uid) < UNREGISTERED_MAX)
+        {
+            return Err("it is not registered; check the operator, and that the ConsulCluster is ready and not paused"
+                .to_owned());
+        }
+        tracing::warn!(target: "agent::proxy", pod = uid, "a pod starts without the mesh, and joins later");
+        Ok(())
+    }
+
+    /// Notes an attempt of a pod to start without its registration. Returns the time since the first one.
+    fn held_for(&self, uid: &str) -> Duration {
+        let (held, now) = (&mut self.state().held, Instant::now());
+        held.retain(|_, (_, last)| last.elapsed() < UNREGISTERED_MAX);
+        let (first, last) = held.entry(uid.to_owned()).or_insert((now, now));
+        *last = now;
+        first.elapsed()
     }
 
     /// Waits until no pod is served any more.

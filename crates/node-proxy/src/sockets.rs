@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
-use std::net::SocketAddrV4;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -17,23 +17,31 @@ use rustix::net::{
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::spawn_blocking;
 
+use crate::destinations::{Change, Redirection};
 use crate::limits::{HELPER_TIMEOUT, MESSAGE_BYTES_MAX};
 use crate::pods::Ports;
 
 /// Sockets in one message.
-const SOCKETS_MAX: usize = 2;
+const SOCKETS_MAX: usize = 4;
 /// Beginning of a response after success. Others are the text of an error.
 pub(crate) const DONE: &str = "ok:";
 /// Text of a response about a pod without processes.
 pub(crate) const ENDED: &str = "ended";
+/// Text of a response about a pod that refuses plain connections.
+pub(crate) const REFUSES: &str = "refuses";
 
 /// Task of the helper. Pods are named by their UID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Task<'a> {
-    /// Redirect the connections of a pod, and return the listeners for outgoing and incoming ones.
+    /// Redirect all connections of a pod, and return the listeners for outgoing and incoming ones: for IPv4, and for IPv6 if the
+    /// pod has it.
     Join(&'a str, Ports),
-    /// Return a socket that is not redirected.
-    Connect(&'a str),
+    /// Replace the rules for the outgoing connections of a pod that has joined.
+    Redirect(&'a str, Redirection),
+    /// Change the addresses of the mesh in a pod that has joined.
+    Destinations(&'a str, Change),
+    /// Return a socket that is not redirected. With an address that is not the unspecified one, it only reaches the pod itself.
+    Connect(&'a str, IpAddr),
     /// Remove the redirection, but not the refusal of plain connections.
     Leave(&'a str),
     /// Remove the refusal of plain connections, or respond that the pod has ended.
@@ -65,15 +73,17 @@ impl<'a> Task<'a> {
     pub(crate) fn parse(request: &'a str) -> Option<Self> {
         let (name, argument) = request.split_once(' ')?;
         let is_uid = is_uid(argument);
+        let of_pod = argument.split_once(' ').filter(|(pod, _)| self::is_uid(pod));
         match name {
-            "join" => {
-                let (pod, ports) = argument.split_once(' ').filter(|(pod, _)| self::is_uid(pod))?;
-                Some(Self::Join(pod, serde_json::from_str(ports).ok()?))
+            "join" => of_pod.and_then(|(pod, it)| Some(Self::Join(pod, serde_json::from_str(it).ok()?))),
+            "redirect" => of_pod.and_then(|(pod, it)| Some(Self::Redirect(pod, serde_json::from_str(it).ok()?))),
+            "destinations" => {
+                of_pod.and_then(|(pod, it)| Some(Self::Destinations(pod, serde_json::from_str(it).ok()?)))
             }
+            "connect" => of_pod.and_then(|(pod, it)| Some(Self::Connect(pod, it.parse().ok()?))),
             "release" if is_uid => Some(Self::Release(argument)),
             "find" if is_uid => Some(Self::Find(argument)),
             "release-node" => Some(Self::ReleaseNode),
-            "connect" if is_uid => Some(Self::Connect(argument)),
             "leave" if is_uid => Some(Self::Leave(argument)),
             "outside" if is_uid => Some(Self::Outside(argument)),
             "enter" if is_uid => Some(Self::Enter(argument)),
@@ -96,7 +106,9 @@ impl fmt::Display for Task<'_> {
             Self::Release(pod) => write!(f, "release {pod}"),
             Self::Find(pod) => write!(f, "find {pod}"),
             Self::ReleaseNode => f.write_str("release-node "),
-            Self::Connect(pod) => write!(f, "connect {pod}"),
+            Self::Redirect(pod, rules) => write!(f, "redirect {pod} {}", serde_json::json!(rules)),
+            Self::Destinations(pod, change) => write!(f, "destinations {pod} {}", serde_json::json!(change)),
+            Self::Connect(pod, source) => write!(f, "connect {pod} {source}"),
             Self::Leave(pod) => write!(f, "leave {pod}"),
             Self::Outside(pod) => write!(f, "outside {pod}"),
             Self::Enter(pod) => write!(f, "enter {pod}"),
@@ -105,6 +117,14 @@ impl fmt::Display for Task<'_> {
             Self::Install(listener, namespaces) => write!(f, "install {listener} {}", namespaces.join(",")),
         }
     }
+}
+
+/// Listeners in a pod for one version of IP.
+pub(crate) struct Listeners {
+    /// For the redirected connections of the pod.
+    pub outgoing: TcpListener,
+    /// For connections of other proxies.
+    pub incoming: TcpListener,
 }
 
 /// Connection to the helper. It is opened when it is needed.
@@ -153,18 +173,35 @@ impl Sockets {
         Ok(callers.filter_map(|(address, count)| Some((address.to_owned(), count.parse().ok()?))).collect())
     }
 
-    /// Redirects the connections of a pod. Returns the listeners for its outgoing connections, and for those of other proxies.
-    pub(crate) async fn join(&self, pod: &str, ports: Ports) -> io::Result<[TcpListener; 2]> {
+    /// Redirects all connections of a pod. Returns the listeners for IPv4, and for IPv6 if the pod has it.
+    pub(crate) async fn join(&self, pod: &str, ports: Ports) -> io::Result<(Listeners, Option<Listeners>)> {
         let sockets = self.send_request(Task::Join(pod, ports), Vec::new()).await?;
-        let listeners: Vec<TcpListener> = sockets.into_iter().map(listener).collect::<io::Result<_>>()?;
-        listeners.try_into().map_err(|_| io::Error::other("unexpected response of the helper"))
+        let mut listeners = sockets.into_iter().map(listener).collect::<io::Result<Vec<_>>>()?.into_iter();
+        let mut next = || Some(Listeners { outgoing: listeners.next()?, incoming: listeners.next()? });
+        Ok((next().ok_or_else(|| io::Error::other("unexpected response of the helper"))?, next()))
     }
 
-    /// Connects to an address as the pod. The connection is not redirected.
-    pub(crate) async fn connect(&self, pod: &str, address: SocketAddrV4) -> io::Result<TcpStream> {
-        let socket = self.send_request(Task::Connect(pod), Vec::new()).await?.pop();
+    /// Replaces the rules for the outgoing connections of a pod.
+    pub(crate) async fn redirect(&self, pod: &str, redirection: Redirection) -> io::Result<()> {
+        self.send_request(Task::Redirect(pod, redirection), Vec::new()).await.map(drop)
+    }
+
+    /// Changes the addresses of the mesh in a pod.
+    pub(crate) async fn change_destinations(&self, pod: &str, change: Change) -> io::Result<()> {
+        self.send_request(Task::Destinations(pod, change), Vec::new()).await.map(drop)
+    }
+
+    /// Connects to an address as the pod, or to the pod as a `caller`. The connection is not redirected.
+    pub(crate) async fn connect(
+        &self,
+        pod: &str,
+        caller: Option<IpAddr>,
+        address: SocketAddr,
+    ) -> io::Result<TcpStream> {
+        let any = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let socket = self.send_request(Task::Connect(pod, caller.unwrap_or(any)), Vec::new()).await?.pop();
         let socket = socket.ok_or_else(|| io::Error::other("unexpected response of the helper"))?;
-        TcpSocket::from_std_stream(socket.into()).connect(address.into()).await
+        TcpSocket::from_std_stream(socket.into()).connect(address).await
     }
 
     /// Removes the redirection of a pod.
@@ -187,9 +224,10 @@ impl Sockets {
         self.send_request(Task::ReleaseNode, Vec::new()).await.map(drop)
     }
 
-    /// Uses a network namespace for a pod from now on. Without it, the namespace is that of the pod's processes.
-    pub(crate) async fn enter(&self, pod: &str, namespace: OwnedFd) -> io::Result<()> {
-        self.send_request(Task::Enter(pod), vec![namespace]).await.map(drop)
+    /// Uses a network namespace for a pod from now on. Without it, the namespace is that of the pod's processes. Returns whether
+    /// the pod refuses plain connections.
+    pub(crate) async fn enter(&self, pod: &str, namespace: OwnedFd) -> io::Result<bool> {
+        self.request(Task::Enter(pod), vec![namespace]).await.map(|(text, _)| text == REFUSES)
     }
 
     /// Returns the listener for requests of the network plugin; `None` if there is no plugin.
@@ -263,11 +301,13 @@ mod tests {
     fn requests_name_a_task_and_its_argument() {
         let uid = "0f1e2d3c-0000-4000-8000-000000000001";
         for task in [
-            Task::Join(uid, Ports { probes: Some(vec![80]), plaintext: vec![81], envoy: None }),
+            Task::Join(uid, Ports { probes: vec![80], plaintext: vec![81], ..Ports::default() }),
+            Task::Redirect(uid, Redirection::default()),
+            Task::Destinations(uid, Change::default()),
             Task::Release(uid),
             Task::Find(uid),
             Task::ReleaseNode,
-            Task::Connect(uid),
+            Task::Connect(uid, Ipv6Addr::LOCALHOST.into()),
             Task::Leave(uid),
             Task::Outside(uid),
             Task::Enter(uid),

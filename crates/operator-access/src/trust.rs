@@ -14,7 +14,10 @@ const ALL: &str = "*";
 
 /// Namespaces that the installation of the operator trusts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Trust(BTreeSet<String>);
+pub struct Trust {
+    namespaces: BTreeSet<String>,
+    own: String,
+}
 
 /// Error for fields that the namespace of their resource may not use.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
@@ -39,14 +42,23 @@ impl Trust {
         let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         match names.clone().find(|name| *name != ALL && !name.bytes().all(is_allowed)) {
             Some(name) => Err(format!("{name:?} is not the name of a namespace; list names with commas, or use {ALL}")),
-            None => Ok(Self(names.chain(own).map(str::to_owned).collect())),
+            None => Ok(Self {
+                namespaces: names.chain(own).map(str::to_owned).collect(),
+                own: own.unwrap_or_default().to_owned(),
+            }),
         }
     }
 
     /// Returns whether a namespace is trusted.
     #[must_use]
     pub fn includes(&self, namespace: &str) -> bool {
-        self.0.contains(namespace) || self.0.contains(ALL)
+        self.namespaces.contains(namespace) || self.namespaces.contains(ALL)
+    }
+
+    /// Returns the namespace of the operator; empty if it runs outside of Kubernetes.
+    #[must_use]
+    pub fn own(&self) -> &str {
+        &self.own
     }
 
     /// Checks the spec of a cluster.

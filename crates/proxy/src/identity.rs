@@ -113,7 +113,7 @@ impl Identity {
         }
         let server_name = connection.server_name().unwrap_or_default().to_owned();
         let service = &self.service;
-        match self.intentions.admit(&caller).await {
+        match self.intentions.admit(&caller.service).await {
             Ok(Some(admission)) => {
                 let permit = self.protections.admit_caller().await.map_err(Refusal::Failed)?;
                 Ok(Accepted {
@@ -126,10 +126,7 @@ impl Identity {
                 })
             }
             Ok(None) => Err(Refusal::Denied { caller: caller.service, service: service.clone() }),
-            Err(error) => Err(Refusal::Failed(format!(
-                "cannot ask the agent whether {} may connect to {service}: {error}",
-                caller.service
-            ))),
+            Err(cause) => Err(Refusal::Failed(cause)),
         }
     }
 

@@ -12,6 +12,7 @@ use crate::identity::{Identity, Refusal};
 use crate::limits::LOCAL_CONNECT_TIMEOUT;
 use crate::metrics::Purpose;
 use crate::monitor::Monitor;
+use crate::tunnel::pass_on_end;
 use crate::{Inbound, Proxy};
 
 /// Accepts connections until `stop` is cancelled.
@@ -61,9 +62,9 @@ pub async fn handle<C: Future<Output = Result<(TcpStream, String), String>> + Se
     })?;
     record.connected(&target);
     let denied = accepted.denied();
-    // An end that breaks is the business of the applications.
-    if denied.run_until_cancelled(record.copy(&mut accepted.stream, &mut local)).await.is_none() {
-        "an intention denies the caller now".clone_into(&mut record.entry.details);
+    match denied.run_until_cancelled(record.copy(&mut accepted.stream, &mut local)).await {
+        Some(copied) => pass_on_end(&copied, [accepted.stream.get_ref().0, &local]),
+        None => "an intention denies the caller now".clone_into(&mut record.entry.details),
     }
     Ok(())
 }

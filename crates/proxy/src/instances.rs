@@ -44,16 +44,6 @@ pub struct Candidates {
     pub connect_timeout: Duration,
 }
 
-impl Candidates {
-    /// Returns instances in random order, of which a few are tried.
-    #[must_use]
-    pub fn in_random_order(mut instances: Vec<Instance>, connect_timeout: Duration) -> Self {
-        instances.shuffle(&mut rand::rng());
-        instances.truncate(TRIES_MAX);
-        Self { instances, connect_timeout }
-    }
-}
-
 #[derive(Default)]
 struct State {
     chain: DiscoveryChain,

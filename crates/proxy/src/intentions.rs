@@ -1,182 +1,216 @@
-//! Decisions of the agent about callers, cached until an intention changes. Open connections of callers that are no longer
-//! allowed are closed.
+//! The proxy's copy of the intentions of its service, from which it decides about callers without the agent or the servers. Open
+//! connections of callers that are no longer allowed are closed.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use client::{Client, Method};
-use serde_json::{Value, json};
+use client::{Client, Method, QueryOptions};
+use model::{DEFAULT_NAMESPACE, Intention, IntentionSide};
+use serde::Deserialize;
+use serde_json::json;
 use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::certificates::Peer;
-use crate::follow::{Resource, follow, pause};
-use crate::limits::CALLERS_MAX;
+use crate::follow::pause;
+use crate::limits::{HANDSHAKE_TIMEOUT, RETRY_FIRST};
+
+/// Status of a response to a token that may not read the intentions.
+const FORBIDDEN: u16 = 403;
 
 /// Decisions about the callers of one service.
 pub(crate) struct Intentions {
     client: Client,
     service: String,
-    callers: Mutex<HashMap<String, Caller>>,
-    /// Counts changes of intentions: a decision from before a change must not be kept.
-    changes: AtomicU64,
-    changed: Notify,
+    state: Mutex<State>,
+    loaded: Notify,
 }
 
-struct Caller {
-    is_allowed: bool,
-    /// Cancelled when the caller is no longer allowed.
-    denied: CancellationToken,
-    open: usize,
+#[derive(Default)]
+struct State {
+    /// `None` until it is read, and while the token may not read it.
+    policy: Option<Policy>,
+    /// Open connections by the calling service, with a token that is canceled when it is no longer allowed.
+    open: HashMap<String, (usize, CancellationToken)>,
+}
+
+/// Intentions in the order in which they apply, and the decision if none does.
+struct Policy {
+    intentions: Vec<Intention>,
+    allows_by_default: bool,
+}
+
+impl Policy {
+    fn new(mut matching: Vec<Intention>, allows_by_default: bool) -> Self {
+        matching.retain(|intention| !intention.dry_run);
+        Self { intentions: Intention::effective(matching), allows_by_default }
+    }
+
+    fn allows(&self, caller: &str) -> bool {
+        let decisive = self.intentions.iter().find(|it| it.covers(IntentionSide::Source, DEFAULT_NAMESPACE, caller));
+        decisive.map_or(self.allows_by_default, Intention::allows)
+    }
+}
+
+/// Response of `/v1/agent/connect/authorize`.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Verdict {
+    authorized: bool,
+    reason: String,
 }
 
 /// An admitted connection.
 pub(crate) struct Admission {
     intentions: Arc<Intentions>,
-    uri: String,
+    caller: String,
     /// Cancelled when the connection must be closed.
     pub denied: CancellationToken,
 }
 
 impl Drop for Admission {
     fn drop(&mut self) {
-        if let Some(caller) = self.intentions.lock().get_mut(&self.uri) {
-            caller.open = caller.open.saturating_sub(1);
+        let open = &mut self.intentions.lock().open;
+        match open.get_mut(&self.caller) {
+            Some((count, _)) if *count > 1 => *count -= 1,
+            _ => drop(open.remove(&self.caller)),
         }
     }
 }
 
 impl Intentions {
-    /// Creates an empty cache of decisions.
+    /// Creates an empty copy.
     pub(crate) fn new(client: Client, service: String) -> Arc<Self> {
-        let (callers, changes, changed) = (Mutex::default(), AtomicU64::new(0), Notify::new());
-        Arc::new(Self { client, service, callers, changes, changed })
+        Arc::new(Self { client, service, state: Mutex::default(), loaded: Notify::new() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Caller>> {
-        self.callers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Admits a connection; `None` if an intention denies it.
+    /// Admits a connection of a service; `None` if an intention denies it.
     ///
     /// # Errors
-    /// Fails when the caller is unknown and the agent is unreachable, so that no caller is admitted unchecked.
-    pub(crate) async fn admit(self: &Arc<Self>, peer: &Peer) -> Result<Option<Admission>, client::Error> {
+    /// Fails when the intentions are unknown, so that no caller is admitted unchecked.
+    pub(crate) async fn admit(self: &Arc<Self>, caller: &str) -> Result<Option<Admission>, String> {
         loop {
-            if let Some(caller) = self.lock().get_mut(&peer.uri) {
-                caller.open += usize::from(caller.is_allowed);
-                let denied = caller.denied.clone();
-                let admission = || Admission { intentions: Arc::clone(self), uri: peer.uri.clone(), denied };
-                return Ok(caller.is_allowed.then(admission));
+            let loaded = self.loaded.notified();
+            if let State { policy: Some(policy), open } = &mut *self.lock() {
+                return Ok(policy.allows(caller).then(|| {
+                    let (count, denied) = open.entry(caller.to_owned()).or_default();
+                    *count += 1;
+                    Admission { intentions: Arc::clone(self), caller: caller.to_owned(), denied: denied.clone() }
+                }));
             }
-            let before = self.changes.load(Ordering::SeqCst);
-            let is_allowed = self.check_with_agent(&peer.uri).await?;
-            let mut callers = self.lock();
-            if self.changes.load(Ordering::SeqCst) != before {
-                continue;
-            }
-            if callers.len() >= CALLERS_MAX {
-                callers.retain(|_, caller| caller.open > 0);
-            }
-            // Another connection of the caller may have been admitted meanwhile. Its token must stay.
-            let caller = Caller { is_allowed, denied: CancellationToken::new(), open: 0 };
-            callers.entry(peer.uri.clone()).or_insert(caller);
+            let unknown = |_| format!("cannot read the intentions of {}; check the agent and the token", self.service);
+            timeout(HANDSHAKE_TIMEOUT, loaded).await.map_err(unknown)?;
         }
     }
 
-    /// Asks the agent, which knows the intentions and the default.
-    async fn check_with_agent(&self, uri: &str) -> Result<bool, client::Error> {
-        let body = json!({"Target": self.service, "ClientCertURI": uri, "ClientCertSerial": ""}).to_string();
-        let reply = self.client.send(Method::Post, "/v1/agent/connect/authorize", body).await?.ok()?;
-        let verdict: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
-        Ok(verdict["Authorized"] == true)
-    }
-
-    /// Decides again when intentions change. Never ends.
+    /// Keeps the copy current. Never ends.
     pub(crate) async fn follow(self: Arc<Self>) {
-        let name = model::qualified_name(&self.service);
-        let parameters = [("by", "destination"), ("name", name.as_str())];
-        let path = "/v1/connect/intentions/match";
-        let resource = Resource { path, name: "", parameters: &parameters, datacenter: "" };
-        let changes = follow(&self.client, resource, |_| {
-            self.changes.fetch_add(1, Ordering::SeqCst);
-            self.changed.notify_one();
-        });
-        let decisions = async {
-            loop {
-                self.changed.notified().await;
-                self.decide_again().await;
-            }
-        };
-        tokio::join!(changes, decisions);
-    }
-
-    async fn decide_again(&self) {
-        let known: Vec<String> = self.lock().keys().cloned().collect();
-        for uri in known {
-            let mut failures = 0;
-            let is_allowed = loop {
-                match self.check_with_agent(&uri).await {
-                    Ok(is_allowed) => break is_allowed,
-                    Err(error) => {
-                        failures += 1;
-                        tracing::warn!(target: "agent::proxy", caller = uri, %error, "cannot check a caller again, will retry");
-                        tokio::time::sleep(pause(failures)).await;
+        let (mut index, mut failures) = (0, 0);
+        loop {
+            match self.load(index).await {
+                Ok(next) => {
+                    // The index decreases when the servers were restored from a snapshot or replaced.
+                    (index, failures) = (if next < index { 0 } else { next }, 0);
+                    if index == 0 {
+                        sleep(RETRY_FIRST).await;
                     }
                 }
-            };
-            let mut callers = self.lock();
-            let Some(caller) = callers.get_mut(&uri) else { continue };
-            if caller.is_allowed && !is_allowed {
-                if caller.open > 0 {
-                    tracing::info!(target: "agent::proxy", caller = uri, open = caller.open, "closing connections: an intention denies them");
+                Err(error) => {
+                    // An agent that restarts can have another default.
+                    (index, failures) = (0, failures + 1);
+                    if error.status() == Some(FORBIDDEN) {
+                        self.lock().policy = None;
+                    }
+                    let (service, retry_in) = (&self.service, pause(failures));
+                    tracing::warn!(target: "agent::proxy", service, %error, ?retry_in, "cannot read the intentions, will retry");
+                    sleep(retry_in).await;
                 }
-                caller.denied.cancel();
-                caller.denied = CancellationToken::new();
             }
-            caller.is_allowed = is_allowed;
         }
+    }
+
+    /// Waits for intentions after an index, and applies them. Returns their index.
+    async fn load(&self, index: u64) -> Result<u64, client::Error> {
+        let name = model::qualified_name(&self.service);
+        let parameters = [("by", "destination"), ("name", name.as_str())];
+        let options = QueryOptions { index, ..QueryOptions::default() };
+        let found = self.client.read("/v1/connect/intentions/match", "", &parameters, &options).await?;
+        let list = found.rows.as_ref().and_then(|rows| rows.get(&name));
+        let Some(matching) = list.and_then(|list| Option::<Vec<Intention>>::deserialize(list).ok()) else {
+            tracing::error!(target: "agent::proxy", service = self.service, "the intentions are malformed, denying all callers");
+            self.apply(Policy::new(Vec::new(), false));
+            return Ok(found.index);
+        };
+        let matching = matching.unwrap_or_default();
+        let default = self.ask_for_default().await;
+        // The intentions also apply if the agent fails in between.
+        let known = self.lock().policy.as_ref().map(|policy| policy.allows_by_default);
+        let current = default.as_ref().ok().map(|default| default.or(known).unwrap_or(false));
+        if let Some(allows_by_default) = current.or(known) {
+            self.apply(Policy::new(matching, allows_by_default));
+        }
+        default.map(|_| found.index)
+    }
+
+    /// Returns whether the agent allows a caller that no intention names; `None` if an intention for all callers decides. The
+    /// default then does not matter until that one changes.
+    async fn ask_for_default(&self) -> Result<Option<bool>, client::Error> {
+        let uri = format!("spiffe://any.consul/ns/default/dc/any/svc/{:032x}", rand::random::<u128>());
+        let body = json!({"Target": self.service, "ClientCertURI": uri, "ClientCertSerial": ""}).to_string();
+        let reply = self.client.send(Method::Post, "/v1/agent/connect/authorize", body).await?.ok()?;
+        let verdict = serde_json::from_slice::<Verdict>(&reply.body);
+        Ok(verdict
+            .map_or(Some(false), |verdict| (!verdict.reason.starts_with("Matched")).then_some(verdict.authorized)))
+    }
+
+    fn apply(&self, policy: Policy) {
+        let mut state = self.lock();
+        for (caller, (open, denied)) in state.open.iter_mut().filter(|(caller, _)| !policy.allows(caller)) {
+            tracing::info!(target: "agent::proxy", caller, open = *open, "closing connections: an intention denies them");
+            std::mem::take(denied).cancel();
+        }
+        state.policy = Some(policy);
+        self.loaded.notify_waiters();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
-    use std::sync::atomic::AtomicBool;
-
-    use hyper::server::conn::http1;
-    use hyper::service::service_fn;
-    use hyper_util::rt::TokioIo;
-    use tokio::net::TcpListener;
+    use model::Json;
 
     use super::*;
 
-    /// Starts an agent that gives the same decision about every caller.
-    async fn agent(allows: &'static AtomicBool) -> Client {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let client = Client::new(&listener.local_addr().unwrap().to_string()).unwrap();
-        let decide = move |request: hyper::Request<hyper::body::Incoming>| async move {
-            http_body_util::BodyExt::collect(request).await.unwrap();
-            Ok::<_, Infallible>(hyper::Response::new(json!({"Authorized": allows.load(Ordering::SeqCst)}).to_string()))
-        };
-        tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service_fn(decide)));
-            }
-        });
-        client
+    fn policy(sources: &Json, allows_by_default: bool) -> Policy {
+        let mut entry = Intention { destination_name: "api".to_owned(), ..Intention::default() }.new_entry();
+        entry.fields.insert("Sources".to_owned(), sources.clone());
+        Policy::new(entry.intentions(), allows_by_default)
+    }
+
+    #[test]
+    fn the_most_exact_intention_that_is_enforced_decides() {
+        let sources = json!([
+            {"Name": "*", "Action": "allow"}, {"Name": "Web", "Action": "deny"},
+            {"Name": "trial", "Action": "deny", "DryRun": true},
+            {"Name": "http", "Permissions": [{"Action": "allow", "HTTP": {"PathPrefix": "/"}}]},
+        ]);
+        let decisions = ["web", "trial", "http", "other"].map(|caller| policy(&sources, false).allows(caller));
+        assert_eq!(decisions, [false, true, false, true]);
+        assert_eq!([false, true].map(|default| policy(&json!([]), default).allows("web")), [false, true]);
     }
 
     #[tokio::test]
-    async fn a_deny_closes_first_connections_that_arrived_together() {
-        static ALLOWS: AtomicBool = AtomicBool::new(true);
-        let intentions = Intentions::new(agent(&ALLOWS).await, "api".to_owned());
-        let peer = Peer { uri: "web".to_owned(), trust_domain: String::new(), service: "web".to_owned() };
-        let (first, second) = tokio::join!(intentions.admit(&peer), intentions.admit(&peer));
-        let admissions = [first, second].map(|admission| admission.unwrap().unwrap());
-        ALLOWS.store(false, Ordering::SeqCst);
-        intentions.decide_again().await;
-        assert_eq!(admissions.map(|admission| admission.denied.is_cancelled()), [true, true]);
+    async fn a_deny_closes_the_connections_of_its_caller() {
+        let intentions = Intentions::new(Client::new("127.0.0.1:1").unwrap(), "api".to_owned());
+        let load = async { intentions.apply(policy(&json!([]), true)) };
+        let (first, second, other, ()) =
+            tokio::join!(intentions.admit("web"), intentions.admit("web"), intentions.admit("other"), load);
+        let admissions = [first, second, other].map(|admission| admission.unwrap().unwrap());
+        intentions.apply(policy(&json!([{"Name": "web", "Action": "deny"}]), true));
+        assert_eq!(admissions.map(|admission| admission.denied.is_cancelled()), [true, true, false]);
+        assert!(intentions.lock().open.is_empty());
     }
 }

@@ -26,7 +26,7 @@ mod protections;
 pub mod registration;
 mod server_name;
 mod settings;
-mod tunnel;
+pub mod tunnel;
 
 use std::collections::HashMap;
 use std::io;
@@ -48,8 +48,6 @@ pub use instances::{Candidates, Instance};
 pub use monitor::Monitor;
 pub use protections::{Permit, Protections};
 pub use settings::{Inbound, Listener, ProxyConfig, Upstream, UpstreamKind, join};
-
-pub use tunnel::splice;
 
 use metrics::{Metrics, Purpose};
 

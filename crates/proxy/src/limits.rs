@@ -17,9 +17,6 @@ pub const TRIES_MAX: usize = 4;
 /// Time for which an instance that could not be reached is used only when there is no other.
 pub const EJECTION: Duration = Duration::from_secs(10);
 
-/// Callers whose decisions are kept.
-pub const CALLERS_MAX: usize = 10_000;
-
 /// First pause after a failed request to the agent; doubled with each further one.
 pub const RETRY_FIRST: Duration = Duration::from_millis(200);
 

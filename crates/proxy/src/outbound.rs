@@ -14,7 +14,7 @@ use crate::identity::Identity;
 use crate::instances::{Candidates, Instances};
 use crate::metrics::Purpose;
 use crate::monitor::Monitor;
-use crate::tunnel::tune;
+use crate::tunnel::{pass_on_end, tune};
 use crate::{Proxy, Upstream};
 
 /// Accepts connections until `stop` is cancelled.
@@ -73,8 +73,8 @@ pub async fn handle<D: Future<Output = io::Result<TcpStream>> + Send>(
         match connected {
             Ok(mut stream) => {
                 record.connected(&instance.address);
-                // An end that breaks is the business of the applications.
-                let _ = record.copy(&mut application, &mut stream).await;
+                let copied = record.copy(&mut application, &mut stream).await;
+                pass_on_end(&copied, [&application, stream.get_ref().0]);
                 return Ok(());
             }
             Err(cause) => {

@@ -97,7 +97,7 @@ fn add(input: Input, arguments: &str, namespace: &str) -> Result<Json, Failure> 
 /// there has been none for a long time and plain connections are allowed.
 fn wait_for_proxy(settings: &PluginConfig, pod: &str, namespace: OwnedFd) -> io::Result<()> {
     let (start, socket) = (Instant::now(), Path::new(&settings.socket));
-    let namespace = [namespace];
+    let (namespace, mut reason) = ([namespace], None);
     loop {
         let left = PLUGIN_TIMEOUT.saturating_sub(start.elapsed()).max(Duration::from_secs(1));
         let response = dial(socket, left).and_then(|connection| {
@@ -107,14 +107,15 @@ fn wait_for_proxy(settings: &PluginConfig, pod: &str, namespace: OwnedFd) -> io:
         let error = match response {
             Ok((response, _)) if response == DONE => return Ok(()),
             Ok((response, _)) if response.is_empty() => io::Error::other("it is stopping"),
-            Ok((response, _)) => io::Error::other(response),
+            Ok((response, _)) => io::Error::other(reason.insert(response).clone()),
             Err(error) => error,
         };
         if !settings.always_waits && absence(socket) > PROXY_ABSENCE_MAX {
             return Ok(());
         }
         if start.elapsed() > PLUGIN_TIMEOUT {
-            return Err(error);
+            // The last request can end before the proxy responds.
+            return Err(reason.map_or(error, io::Error::other));
         }
         std::thread::sleep(PLUGIN_PAUSE);
     }

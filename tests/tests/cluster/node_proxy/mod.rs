@@ -1,5 +1,7 @@
 //! The node proxy with simulated pods: connections between them go through the mesh, without a proxy in any pod.
 
+mod transparency;
+
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt as _;
@@ -84,31 +86,72 @@ fn register_proxy(agent: &Agent, pod: &Pod, service: &str, port: u16, meta: &Val
     put(agent, "/v1/catalog/register", &registration);
 }
 
-/// Serves connections on a port of a pod until the test ends: sends each caller its address, then echoes what it receives.
+/// A connection as the called program sees it.
+#[derive(Debug, PartialEq, Eq)]
+struct Seen {
+    caller: IpAddr,
+    /// The other end is a socket in the pod, so the proxy has made the connection.
+    is_proxied: bool,
+}
+
+/// Length of the line with which [`serve`] greets.
+const GREETING_BYTES: usize = 48;
+
+/// Returns whether a pod has an open connection from one port to another. `network` is the file of its namespace.
+fn has_socket(network: &str, from: u16, to: u16) -> bool {
+    let table = |name: &str| std::fs::read_to_string(network.replace("ns/net", name)).unwrap_or_default();
+    (table("net/tcp") + &table("net/tcp6")).lines().any(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        fields[1].ends_with(&format!(":{from:04X}")) && fields[2].ends_with(&format!(":{to:04X}")) && fields[3] == "01"
+    })
+}
+
+/// Listens on a port of a pod, for both versions of IP.
+fn listen(pod: &Pod, port: u16) -> TcpListener {
+    pod.inside(|| TcpListener::bind(("::", port)).expect("a free port"))
+}
+
+/// Tells a caller how the program in the pod sees its connection.
+fn greet(network: &str, mut stream: &TcpStream) -> std::io::Result<()> {
+    let caller = stream.peer_addr()?;
+    let is_proxied = has_socket(network, caller.port(), stream.local_addr()?.port());
+    let line = format!("{} {is_proxied}", caller.ip().to_canonical());
+    stream.write_all(format!("{line:<GREETING_BYTES$}").as_bytes())
+}
+
+/// Serves connections on a port of a pod until the test ends: greets each caller, then echoes what it receives.
 fn serve(pod: &Pod, port: u16) {
-    let listener = pod.inside(|| TcpListener::bind(("0.0.0.0", port)).expect("a free port"));
+    let (listener, network) = (listen(pod, port), pod.network());
     std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
+        for stream in listener.incoming().flatten() {
+            let network = network.clone();
+            // Some tests intentionally break the connection.
             std::thread::spawn(move || {
-                let address = stream.peer_addr().expect("an address").ip();
-                // Some tests intentionally break the connection.
-                let _ = writeln!(stream, "{address:<20}");
-                let _ = std::io::copy(&mut stream.try_clone().expect("a copy"), &mut stream);
+                greet(&network, &stream).and_then(|()| std::io::copy(&mut &stream, &mut &stream))
             });
         }
     });
 }
 
-/// Connects from a pod. Returns the connection and the address that the server sees.
-fn call(pod: &Pod, address: &str) -> Result<(TcpStream, IpAddr), String> {
+/// Connects from a pod. Returns the connection, and how the server sees it.
+fn call(pod: &Pod, address: &str) -> Result<(TcpStream, Seen), String> {
     let address: SocketAddr = address.parse().expect("an address");
     let wrong = |error: std::io::Error| error.to_string();
     let mut stream = pod.inside(|| TcpStream::connect_timeout(&address, Duration::from_secs(5))).map_err(wrong)?;
     stream.set_read_timeout(Some(Duration::from_secs(20))).map_err(wrong)?;
-    let mut seen = [0; 21];
-    stream.read_exact(&mut seen).map_err(wrong)?;
-    let seen = String::from_utf8_lossy(&seen).trim().parse().expect("an address");
-    Ok((stream, seen))
+    let mut greeting = [0; GREETING_BYTES];
+    stream.read_exact(&mut greeting).map_err(wrong)?;
+    let greeting = String::from_utf8_lossy(&greeting);
+    let (caller, is_proxied) = greeting.trim().split_once(' ').expect("a greeting");
+    Ok((stream, Seen { caller: caller.parse().expect("an address"), is_proxied: is_proxied == "true" }))
+}
+
+/// Connects from a pod, and fails unless the connection goes through the mesh.
+fn call_in_mesh(pod: &Pod, address: &str) -> Result<TcpStream, String> {
+    match call(pod, address)? {
+        (stream, Seen { is_proxied: true, .. }) => Ok(stream),
+        (_, seen) => Err(format!("the server sees {seen:?}")),
+    }
 }
 
 #[test]
@@ -119,7 +162,7 @@ fn pods_call_each_other_through_the_mesh_without_a_change() {
     serve(&api, 9090);
     let direct = format!("{}:8080", api.address);
     let (before, seen) = call(&web, &direct).expect("a plain connection");
-    assert_eq!(seen, IpAddr::V4(web.address));
+    assert_eq!(seen, Seen { caller: web.address.into(), is_proxied: false });
 
     register(&agent, &web, "web");
     register(&agent, &api, "api");
@@ -127,11 +170,7 @@ fn pods_call_each_other_through_the_mesh_without_a_change() {
     let socket = format!("-socket={}", dir.path().join("helper.sock").display());
     let _helper = Part::start(&agent, &["-helper", &socket]);
     let proxy = Part::start(&agent, &["-node=node", &socket]);
-    // The proxy of the called pod connects to it, with the address of that pod.
-    let by_mesh = |address: &str| match call(&web, address)? {
-        (stream, seen) if seen == IpAddr::V4(api.address) => Ok(stream),
-        (_, seen) => Err(format!("the server sees {seen}")),
-    };
+    let by_mesh = |address: &str| call_in_mesh(&web, address);
     eventually("a connection through the mesh", TIMEOUT, || by_mesh(&direct));
     let by_service = by_mesh(&format!("{SERVICE}:80")).expect("the address of a Service");
     by_mesh(&format!("{}:9090", api.address)).expect("any port of the pod");
@@ -147,8 +186,8 @@ fn pods_call_each_other_through_the_mesh_without_a_change() {
     std::thread::scope(|scope| {
         let stopping = scope.spawn(|| proxy.terminate());
         eventually("connections to be plain again", TIMEOUT, || match call(&web, &direct)? {
-            (_, seen) if seen == IpAddr::V4(web.address) => Ok(()),
-            (_, seen) => Err(format!("the server sees {seen}")),
+            (_, seen) if !seen.is_proxied => Ok(()),
+            (_, seen) => Err(format!("the server sees {seen:?}")),
         });
         assert_echo(&open, "still here").expect("an open connection may end in its own time");
         drop(open);
@@ -192,12 +231,12 @@ fn connections_from_outside_of_the_mesh_can_be_refused() {
         let helper = Part::start(&agent, &["-helper", &socket, &address, &network, "-refuse-plaintext"]);
         (helper, Part::start(&agent, &["-node=node", &socket]))
     };
-    let joined = SocketAddr::new(api.address.into(), 15008);
     let (_helper, proxy) = start(&outside.address.to_string());
-    eventually("the pod to join", TIMEOUT, || {
-        outside.inside(|| TcpStream::connect(joined)).map(drop).map_err(|error| error.to_string())
-    });
-    call(&outside, &direct).expect("the node can connect");
+    // Without a list of probes, the node cannot connect to any port.
+    wait_until_accepted(&outside, &direct, false);
+    let meta = json!({"concord-k8s-node": "node", "concord-pod-uid": api.uid, "concord-probe-ports": "8080"});
+    register_proxy(&agent, &api, "api", 15008, &meta);
+    eventually("the node to connect to the port of a probe", TIMEOUT, || call(&outside, &direct));
 
     // Another proxy takes over, for which the caller is not the node.
     let (_helper, other) = start("192.0.2.1");
@@ -245,6 +284,15 @@ impl RefusingNode {
 
     fn start_proxy(&self) -> Part {
         Part::start(&self.agent, &["-node=node", &format!("-socket={}/helper.sock", self.dir.path().display())])
+    }
+
+    /// Waits until the network plugin is installed. Returns the network configuration.
+    fn wait_for_plugin(&self) -> String {
+        eventually("the plugin to be installed", TIMEOUT, || {
+            let list =
+                std::fs::read_to_string(self.dir.path().join("net.conflist")).map_err(|error| error.to_string())?;
+            if list.contains("concord-mesh") { Ok(list) } else { Err(list) }
+        })
     }
 
     /// Registers a list of namespaces, as the operator does.
@@ -313,10 +361,15 @@ fn no_path_into_a_pod_accepts_plain_callers() {
     register_proxy(&mesh.agent, &api, "api", 15008, &meta);
     let is_served = |wanted| wait_until_accepted(&outside, "10.88.0.3:15008", wanted);
     let is_closed = |state: &str| assert_eq!(open_paths(&node, &outside), ["probe", "exception"], "{state}");
-    let proxy = mesh.start_proxy();
+    let mut proxy = mesh.start_proxy();
     is_served(true);
     wait_until_accepted(&outside, "10.88.0.3:8080", false);
     is_closed("with a proxy");
+    let replaced = std::mem::replace(&mut proxy, mesh.start_proxy());
+    is_closed("while the proxy is updated");
+    replaced.terminate();
+    is_served(true);
+    is_closed("after the proxy was updated");
     proxy.terminate();
     is_closed("after the proxy has stopped");
     let proxy = mesh.start_proxy();
@@ -347,10 +400,7 @@ fn pods_with_envoy_neither_accept_nor_make_plain_calls() {
     register_proxy(&mesh.agent, &web, "web", 20000, &meta);
     let _proxy = mesh.start_proxy();
     for (from, to, port) in [(&web, &api, 8080), (&api, &web, 9090)] {
-        eventually("a call through the mesh", TIMEOUT, || match call(from, &format!("{}:{port}", to.address))? {
-            (_, seen) if seen == IpAddr::V4(to.address) => Ok(()),
-            (_, seen) => Err(format!("the server sees {seen}")),
-        });
+        eventually("a call through the mesh", TIMEOUT, || call_in_mesh(from, &format!("{}:{port}", to.address)));
     }
     let accepted = [8080, 9090, 20000].map(|port| is_accepted(&node, &format!("{}:{port}", web.address)));
     assert_eq!(accepted, [false, false, true], "only the port of Envoy is open");
@@ -365,16 +415,33 @@ fn a_pod_that_starts_before_its_registration_refuses_plain_callers() {
         mesh.list(service, &["shop"]);
     }
     let _proxy = mesh.start_proxy();
-    let configuration = eventually("the plugin to be installed", TIMEOUT, || {
-        let list = std::fs::read_to_string(mesh.dir.path().join("net.conflist")).map_err(|error| error.to_string())?;
-        if list.contains("concord-mesh") { Ok(list) } else { Err(list) }
-    });
+    let configuration = mesh.wait_for_plugin();
     let plugin = start_plugin(&api, &format!("{}/plugin.sock", mesh.dir.path().display()));
     assert!(plugin.wait_with_output().expect("it ends").status.success());
     assert!(!is_accepted(&outside, "10.88.0.3:8080"));
     assert!(configuration.contains("alwaysWaits"), "without a proxy, pods must not start: {configuration}");
     mesh.list("kubernetes-mesh-members", &["shop", &format!("excluded/{}", api.uid)]);
     wait_until_accepted(&outside, "10.88.0.3:8080", true);
+}
+
+#[test]
+fn a_pod_does_not_start_before_the_operator_has_registered_it() {
+    let [node, web, api] = node_with_pods();
+    serve(&api, 8080);
+    let mesh = RefusingNode::start(&node);
+    mesh.list("kubernetes-mesh", &["shop"]);
+    mesh.list("kubernetes-mesh-members", &["shop", "operator/system"]);
+    register(&mesh.agent, &web, "web");
+    let _proxy = mesh.start_proxy();
+    mesh.wait_for_plugin();
+    let mut plugin = start_plugin(&api, &format!("{}/plugin.sock", mesh.dir.path().display()));
+    wait_until_accepted(&node, "10.88.0.3:8080", false);
+    // Longer than one request of the plugin waits for the registration.
+    std::thread::sleep(Duration::from_secs(12));
+    assert_eq!(plugin.try_wait().expect("a child of this process"), None, "the pod has started");
+    register(&mesh.agent, &api, "api");
+    assert!(plugin.wait_with_output().expect("it ends").status.success());
+    eventually("a call through the mesh", TIMEOUT, || call_in_mesh(&web, "10.88.0.3:8080"));
 }
 
 /// Runs the network plugin for a pod, as the container runtime does.
@@ -421,8 +488,10 @@ fn a_pod_starts_when_its_connections_are_redirected() {
     let result: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert!(output.status.success(), "{result}");
     assert_eq!(result, json!({"cniVersion": "1.0.0", "ips": []}), "that of the plugin before");
-    let (_, seen) = call(&web, &format!("{}:8080", api.address)).expect("the first call");
-    assert_eq!(seen, IpAddr::V4(api.address), "it goes through the mesh");
+    eventually("the called pod to join", TIMEOUT, || {
+        api.inside(|| TcpStream::connect("127.0.0.1:15008")).map_err(|error| error.to_string())
+    });
+    call_in_mesh(&web, &format!("{}:8080", api.address)).expect("the first call");
     eventually("the plugin to be installed", TIMEOUT, || {
         let list = std::fs::read_to_string(path("net.conflist")).map_err(|error| error.to_string())?;
         if list.contains("concord-mesh") { Ok(()) } else { Err(list) }
@@ -505,10 +574,7 @@ fn a_node_proxy_logs_in_for_the_services_of_its_node() {
     register(&server, &web, "web");
     put(&server, "/v1/connect/intentions/exact?source=web&destination=api", &json!({"Action": "allow"}));
     let direct = format!("{}:8080", api.address);
-    let by_mesh = || match call(&web, &direct)? {
-        (_, seen) if seen == IpAddr::V4(api.address) => Ok(()),
-        (_, seen) => Err(format!("the server sees {seen}")),
-    };
+    let by_mesh = || call_in_mesh(&web, &direct);
     // Less than the 30 s for which the agent keeps them.
     eventually("a connection through the mesh", Duration::from_secs(25), by_mesh);
 
