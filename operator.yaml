@@ -123,6 +123,7 @@ spec:
                   binaryDirectory: /opt/cni/bin
                   configurationDirectory: /etc/cni/net.d
                 envoyImage: docker.io/envoyproxy/envoy:distroless-v1.40.2
+                delegation: Listed
                 priorityClassName: system-node-critical
                 resources: {}
                 helperResources: {}
@@ -682,6 +683,7 @@ spec:
                     binaryDirectory: /opt/cni/bin
                     configurationDirectory: /etc/cni/net.d
                   envoyImage: docker.io/envoyproxy/envoy:distroless-v1.40.2
+                  delegation: Listed
                   priorityClassName: system-node-critical
                   resources: {}
                   helperResources: {}
@@ -707,6 +709,14 @@ spec:
                         description: Installs the plugin. Without it, pods join the mesh a second or two after their start.
                         type: boolean
                     type: object
+                  delegation:
+                    default: Listed
+                    description: Services whose namespace can declare their intentions and config entries in this cluster.
+                    enum:
+                    - None
+                    - Listed
+                    - Owned
+                    type: string
                   enabled:
                     default: false
                     description: |-
@@ -1519,6 +1529,434 @@ spec:
         labelSelectorPath: .status.selector
         specReplicasPath: .spec.server.replicas
         statusReplicasPath: .status.replicas
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: consulaclauthmethods.concord.dev
+spec:
+  group: concord.dev
+  names:
+    categories:
+    - consul
+    kind: ConsulACLAuthMethod
+    plural: consulaclauthmethods
+    singular: consulaclauthmethod
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=='Ready')].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=='Ready')].reason
+      name: Reason
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: 'An auth method: exchanges credentials of another system for tokens.'
+        properties:
+          spec:
+            description: Auth method.
+            properties:
+              care:
+                default:
+                  deletion: Delete
+                  takeOver: false
+                  repairSeconds: 30
+                description: Options for the synchronization.
+                properties:
+                  deletion:
+                    default: Delete
+                    description: Handling of the object in Consul when this resource is deleted.
+                    enum:
+                    - Delete
+                    - Retain
+                    type: string
+                  repairSeconds:
+                    default: 30
+                    description: Seconds between two looks whether somebody changed it in Consul.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 1.0
+                    type: integer
+                  takeOver:
+                    default: false
+                    description: |-
+                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
+                      left alone and the condition Ready says so.
+                    type: boolean
+                type: object
+              cluster:
+                description: Cluster.
+                properties:
+                  address:
+                    description: URL of an agent of another cluster, such as `http://consul.example:8500`.
+                    nullable: true
+                    pattern: ^https?://[^/\s]+$
+                    type: string
+                  name:
+                    description: Name of a `ConsulCluster` in the same namespace.
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  token:
+                    description: ACL token. Defaults to the management token of the `ConsulCluster`.
+                    nullable: true
+                    properties:
+                      key:
+                        description: Key in it.
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the Secret.
+                        minLength: 1
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
+                type: object
+                x-kubernetes-validations:
+                - message: spec.cluster needs one of name (of a ConsulCluster in this namespace) and address
+                  rule: has(self.name) != has(self.address)
+                - message: spec.cluster.name cannot be changed
+                  rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
+              config:
+                description: Settings of the type, as in the documentation of Consul.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              description:
+                description: Description.
+                type: string
+              displayName:
+                description: Name in the web UI.
+                type: string
+              maxTokenTTL:
+                description: Lifetime of its tokens, such as `1h`. Unlimited by default.
+                nullable: true
+                type: string
+              name:
+                description: Name in Consul. Defaults to the name of this object.
+                nullable: true
+                pattern: ^[A-Za-z0-9_-]{1,128}$
+                type: string
+              tokenLocality:
+                description: Datacenters in which its tokens are valid. Defaults to `local`.
+                nullable: true
+                pattern: ^(local|global)$
+                type: string
+              type:
+                description: Type.
+                enum:
+                - kubernetes
+                - jwt
+                - oidc
+                - aws-iam
+                type: string
+              valueFrom:
+                description: 'Source of the credential in the settings: `ServiceAccountJWT` for `kubernetes`, `OIDCClientSecret` for `oidc`.'
+                nullable: true
+                properties:
+                  configMap:
+                    description: An entry of a ConfigMap.
+                    nullable: true
+                    properties:
+                      key:
+                        description: Key in it.
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the Secret.
+                        minLength: 1
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
+                  secret:
+                    description: An entry of a Secret.
+                    nullable: true
+                    properties:
+                      key:
+                        description: Key in it.
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the Secret.
+                        minLength: 1
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
+                type: object
+                x-kubernetes-validations:
+                - message: spec.valueFrom needs one of secret and configMap
+                  rule: has(self.secret) != has(self.configMap)
+            required:
+            - cluster
+            - config
+            - type
+            type: object
+            x-kubernetes-validations:
+            - message: spec.name cannot be changed; make another ConsulACLAuthMethod
+              rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
+            - message: spec.type cannot be changed; make another ConsulACLAuthMethod
+              rule: self.type == oldSelf.type
+          status:
+            description: Status of an object in Consul.
+            nullable: true
+            properties:
+              conditions:
+                default: []
+                description: Condition Ready.
+                items:
+                  description: Condition in the standard Kubernetes format.
+                  properties:
+                    lastTransitionTime:
+                      default: ''
+                      description: Time of the last status change, in RFC 3339 format.
+                      type: string
+                    message:
+                      description: Message that explains the reason.
+                      type: string
+                    observedGeneration:
+                      default: 0
+                      description: Generation of the spec that this condition describes.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: Reason, as a single word.
+                      type: string
+                    status:
+                      description: '`True`, `False` or `Unknown`.'
+                      type: string
+                    type:
+                      description: Type of the condition.
+                      type: string
+                  required:
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+              id:
+                description: Consul's id of the object, where it has one.
+                type: string
+              modifyIndex:
+                default: 0
+                description: Consul's index of our last write; another one there means that somebody else wrote.
+                format: uint64
+                minimum: 0.0
+                type: integer
+              observedGeneration:
+                default: 0
+                description: The generation of the spec that Consul has.
+                format: int64
+                type: integer
+            type: object
+        required:
+        - spec
+        title: ConsulACLAuthMethod
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: consulaclbindingrules.concord.dev
+spec:
+  group: concord.dev
+  names:
+    categories:
+    - consul
+    kind: ConsulACLBindingRule
+    plural: consulaclbindingrules
+    singular: consulaclbindingrule
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=='Ready')].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=='Ready')].reason
+      name: Reason
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: 'A binding rule: gives permissions to the logins of an auth method.'
+        properties:
+          spec:
+            description: Binding rule.
+            properties:
+              authMethod:
+                description: Name of the auth method in Consul.
+                pattern: ^[A-Za-z0-9_-]{1,128}$
+                type: string
+              bindName:
+                description: Name of what the logins get. It can contain their values, such as `${serviceaccount.name}`.
+                minLength: 1
+                type: string
+              bindType:
+                description: Kind of what the logins get.
+                enum:
+                - service
+                - node
+                - role
+                - policy
+                type: string
+              care:
+                default:
+                  deletion: Delete
+                  takeOver: false
+                  repairSeconds: 30
+                description: Options for the synchronization.
+                properties:
+                  deletion:
+                    default: Delete
+                    description: Handling of the object in Consul when this resource is deleted.
+                    enum:
+                    - Delete
+                    - Retain
+                    type: string
+                  repairSeconds:
+                    default: 30
+                    description: Seconds between two looks whether somebody changed it in Consul.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 1.0
+                    type: integer
+                  takeOver:
+                    default: false
+                    description: |-
+                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
+                      left alone and the condition Ready says so.
+                    type: boolean
+                type: object
+              cluster:
+                description: Cluster.
+                properties:
+                  address:
+                    description: URL of an agent of another cluster, such as `http://consul.example:8500`.
+                    nullable: true
+                    pattern: ^https?://[^/\s]+$
+                    type: string
+                  name:
+                    description: Name of a `ConsulCluster` in the same namespace.
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  token:
+                    description: ACL token. Defaults to the management token of the `ConsulCluster`.
+                    nullable: true
+                    properties:
+                      key:
+                        description: Key in it.
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the Secret.
+                        minLength: 1
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
+                type: object
+                x-kubernetes-validations:
+                - message: spec.cluster needs one of name (of a ConsulCluster in this namespace) and address
+                  rule: has(self.name) != has(self.address)
+                - message: spec.cluster.name cannot be changed
+                  rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
+              description:
+                description: Description.
+                type: string
+              selector:
+                description: Expression that selects logins, such as `serviceaccount.namespace == shop`. An empty one selects all.
+                type: string
+            required:
+            - authMethod
+            - bindName
+            - bindType
+            - cluster
+            - selector
+            type: object
+            x-kubernetes-validations:
+            - message: spec.authMethod cannot be changed; make another ConsulACLBindingRule
+              rule: self.authMethod == oldSelf.authMethod
+          status:
+            description: Status of an object in Consul.
+            nullable: true
+            properties:
+              conditions:
+                default: []
+                description: Condition Ready.
+                items:
+                  description: Condition in the standard Kubernetes format.
+                  properties:
+                    lastTransitionTime:
+                      default: ''
+                      description: Time of the last status change, in RFC 3339 format.
+                      type: string
+                    message:
+                      description: Message that explains the reason.
+                      type: string
+                    observedGeneration:
+                      default: 0
+                      description: Generation of the spec that this condition describes.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: Reason, as a single word.
+                      type: string
+                    status:
+                      description: '`True`, `False` or `Unknown`.'
+                      type: string
+                    type:
+                      description: Type of the condition.
+                      type: string
+                  required:
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+              id:
+                description: Consul's id of the object, where it has one.
+                type: string
+              modifyIndex:
+                default: 0
+                description: Consul's index of our last write; another one there means that somebody else wrote.
+                format: uint64
+                minimum: 0.0
+                type: integer
+              observedGeneration:
+                default: 0
+                description: The generation of the spec that Consul has.
+                format: int64
+                type: integer
+            type: object
+        required:
+        - spec
+        title: ConsulACLBindingRule
+        type: object
+    served: true
+    storage: true
+    subresources:
       status: {}
 ---
 apiVersion: apiextensions.k8s.io/v1
@@ -2929,9 +3367,19 @@ spec:
                     pattern: ^https?://[^/\s]+$
                     type: string
                   name:
-                    description: Name of a `ConsulCluster` in the same namespace.
+                    description: Name of a `ConsulCluster`.
                     minLength: 1
                     nullable: true
+                    pattern: ^[a-z0-9][a-z0-9.-]*$
+                    type: string
+                  namespace:
+                    description: |-
+                      Namespace of the `ConsulCluster`. With another one than that of this resource, it can only concern services that the mesh of
+                      the cluster delegates to its namespace.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    pattern: ^[a-z0-9-]+$
                     type: string
                   token:
                     description: ACL token. Defaults to the management token of the `ConsulCluster`.
@@ -2951,10 +3399,14 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: spec.cluster needs one of name (of a ConsulCluster in this namespace) and address
+                - message: spec.cluster needs one of name (of a ConsulCluster) and address
                   rule: has(self.name) != has(self.address)
                 - message: spec.cluster.name cannot be changed
                   rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
+                - message: spec.cluster.namespace cannot be set with address or token
+                  rule: '!has(self.__namespace__) || !has(self.address) && !has(self.token)'
+                - message: spec.cluster.namespace cannot be changed
+                  rule: has(self.__namespace__) == has(oldSelf.__namespace__) && (!has(self.__namespace__) || self.__namespace__ == oldSelf.__namespace__)
               entry:
                 default: {}
                 description: Other fields of the entry, as in the documentation of Consul.
@@ -3122,9 +3574,19 @@ spec:
                     pattern: ^https?://[^/\s]+$
                     type: string
                   name:
-                    description: Name of a `ConsulCluster` in the same namespace.
+                    description: Name of a `ConsulCluster`.
                     minLength: 1
                     nullable: true
+                    pattern: ^[a-z0-9][a-z0-9.-]*$
+                    type: string
+                  namespace:
+                    description: |-
+                      Namespace of the `ConsulCluster`. With another one than that of this resource, it can only concern services that the mesh of
+                      the cluster delegates to its namespace.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    pattern: ^[a-z0-9-]+$
                     type: string
                   token:
                     description: ACL token. Defaults to the management token of the `ConsulCluster`.
@@ -3144,10 +3606,14 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: spec.cluster needs one of name (of a ConsulCluster in this namespace) and address
+                - message: spec.cluster needs one of name (of a ConsulCluster) and address
                   rule: has(self.name) != has(self.address)
                 - message: spec.cluster.name cannot be changed
                   rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
+                - message: spec.cluster.namespace cannot be set with address or token
+                  rule: '!has(self.__namespace__) || !has(self.address) && !has(self.token)'
+                - message: spec.cluster.namespace cannot be changed
+                  rule: has(self.__namespace__) == has(oldSelf.__namespace__) && (!has(self.__namespace__) || self.__namespace__ == oldSelf.__namespace__)
               description:
                 description: Description.
                 type: string
@@ -4131,6 +4597,8 @@ rules:
 - apiGroups:
   - concord.dev
   resources:
+  - consulaclauthmethods
+  - consulaclbindingrules
   - consulaclpolicies
   - consulaclroles
   - consulacltokens
@@ -4150,6 +4618,8 @@ rules:
 - apiGroups:
   - concord.dev
   resources:
+  - consulaclauthmethods/status
+  - consulaclbindingrules/status
   - consulaclpolicies/status
   - consulaclroles/status
   - consulacltokens/status
@@ -4166,6 +4636,8 @@ rules:
 - apiGroups:
   - concord.dev
   resources:
+  - consulaclauthmethods/finalizers
+  - consulaclbindingrules/finalizers
   - consulaclpolicies/finalizers
   - consulaclroles/finalizers
   - consulacltokens/finalizers
@@ -4235,6 +4707,8 @@ rules:
   - customresourcedefinitions
   resourceNames:
   - consulclusters.concord.dev
+  - consulaclauthmethods.concord.dev
+  - consulaclbindingrules.concord.dev
   - consulaclpolicies.concord.dev
   - consulaclroles.concord.dev
   - consulacltokens.concord.dev
@@ -4415,6 +4889,8 @@ spec:
       - UPDATE
       resources:
       - consulclusters
+      - consulaclauthmethods
+      - consulaclbindingrules
       - consulaclpolicies
       - consulaclroles
       - consulacltokens
@@ -4463,6 +4939,8 @@ rules:
   - concord.dev
   resources:
   - consulclusters
+  - consulaclauthmethods
+  - consulaclbindingrules
   - consulaclpolicies
   - consulaclroles
   - consulacltokens
@@ -4491,6 +4969,8 @@ rules:
   - concord.dev
   resources:
   - consulclusters
+  - consulaclauthmethods
+  - consulaclbindingrules
   - consulaclpolicies
   - consulaclroles
   - consulacltokens
@@ -4524,6 +5004,8 @@ rules:
   - concord.dev
   resources:
   - consulclusters
+  - consulaclauthmethods
+  - consulaclbindingrules
   - consulaclpolicies
   - consulaclroles
   - consulacltokens

@@ -123,6 +123,7 @@ spec:
                   binaryDirectory: /opt/cni/bin
                   configurationDirectory: /etc/cni/net.d
                 envoyImage: docker.io/envoyproxy/envoy:distroless-v1.40.2
+                delegation: Listed
                 priorityClassName: system-node-critical
                 resources: {}
                 helperResources: {}
@@ -682,6 +683,7 @@ spec:
                     binaryDirectory: /opt/cni/bin
                     configurationDirectory: /etc/cni/net.d
                   envoyImage: docker.io/envoyproxy/envoy:distroless-v1.40.2
+                  delegation: Listed
                   priorityClassName: system-node-critical
                   resources: {}
                   helperResources: {}
@@ -707,6 +709,14 @@ spec:
                         description: Installs the plugin. Without it, pods join the mesh a second or two after their start.
                         type: boolean
                     type: object
+                  delegation:
+                    default: Listed
+                    description: Services whose namespace can declare their intentions and config entries in this cluster.
+                    enum:
+                    - None
+                    - Listed
+                    - Owned
+                    type: string
                   enabled:
                     default: false
                     description: |-

@@ -129,6 +129,61 @@ pub fn access(world: &World) {
     assert!(!left.contains("\"shop\""), "{left}");
 }
 
+pub fn logins(world: &World) {
+    let namespace = world.namespace("logins");
+    let (care, signer) = (json!({"repairSeconds": 1}), tests::jwt::Signer::new());
+    let config = json!({"JWTValidationPubKeys": [signer.public_key], "ClaimMappings": {"sub": "name"}});
+    let spec = json!({"type": "jwt", "maxTokenTTL": "1h", "config": config, "care": care});
+    let method = world.ours(&namespace, "ConsulACLAuthMethod", "jobs", spec);
+    let spec = json!({
+        "authMethod": "jobs", "selector": "value.name == a", "bindType": "service", "bindName": "${value.name}", "care": care,
+    });
+    let rule = world.ours(&namespace, "ConsulACLBindingRule", "jobs", spec);
+    let id = world.wait_for(&rule, "Ready", "Synced")["status"]["id"].as_str().expect("an ID").to_owned();
+    let credential = |name: &str| signer.sign(&json!({"sub": name, "iat": 1_700_000_000, "exp": 4_000_000_000_u64}));
+    let logs_in = |expected: [u16; 2]| {
+        eventually("the rule to decide", TIMEOUT, || {
+            let body = |name| json!({"AuthMethod": "jobs", "BearerToken": credential(name)}).to_string();
+            let found = ["a", "b"].map(|name| world.consul_as("", "POST", "/v1/acl/login", &body(name)).status);
+            if found == expected { Ok(()) } else { Err(format!("{found:?}")) }
+        });
+    };
+    logs_in([200, 403]);
+    assert_eq!(world.consul("DELETE", &format!("/v1/acl/binding-rule/{id}"), "").status, 200);
+    logs_in([200, 403]);
+    world.patch(&rule, &json!({"spec": {"selector": "value.name == b"}}));
+    logs_in([403, 200]);
+    world.delete(&rule);
+    logs_in([403, 403]);
+    world.patch(&method, &json!({"spec": {"maxTokenTTL": "2h"}}));
+    world.wait_for_consul("/v1/acl/auth-method/jobs", |response| response.json()["MaxTokenTTL"] == "2h0m0s");
+    world.delete(&method);
+    assert_eq!(world.consul("GET", "/v1/acl/auth-method/jobs", "").status, 404);
+
+    // A credential follows its Secret.
+    let authority = world.consul("GET", "/v1/connect/ca/roots", "").json()["Roots"][0]["RootCert"].clone();
+    let spec = json!({
+        "type": "kubernetes", "config": {"Host": "https://127.0.0.1:1", "CACert": authority}, "care": care,
+        "valueFrom": {"secret": {"name": "reviewer", "key": "token"}},
+    });
+    world.secret(&namespace, "reviewer", &json!({"token": "none"}));
+    let method = world.ours(&namespace, "ConsulACLAuthMethod", "pods", spec);
+    for token in ["a", "b"].map(credential) {
+        world.patch(
+            &format!("/api/v1/namespaces/{namespace}/secrets/reviewer"),
+            &json!({"stringData": {"token": token}}),
+        );
+        world.wait_for_consul("/v1/acl/auth-method/pods", |response| {
+            response.status == 200 && response.json()["Config"]["ServiceAccountJWT"] == token
+        });
+    }
+    world.delete(&method);
+    let spec = json!({"authMethod": "concord-mesh", "selector": "", "bindType": "role", "bindName": "a"});
+    let reserved = world.ours(&namespace, "ConsulACLBindingRule", "reserved", spec);
+    world.wait_for(&reserved, "Ready", "InvalidSpec");
+    world.delete(&reserved);
+}
+
 /// Returns a value in a Secret as text.
 pub fn decoded(text: &str) -> String {
     use base64::Engine as _;

@@ -23,7 +23,7 @@ fn path_of(pod: &Value) -> String {
 }
 
 /// Runs a pod of the mesh that represents a service.
-fn run_service(world: &World, namespace: &str, service: &str, node: &str, address: &str) -> Value {
+pub fn run_service(world: &World, namespace: &str, service: &str, node: &str, address: &str) -> Value {
     let annotations = json!({"concord.dev/service-name": service});
     let metadata =
         json!({"name": format!("{service}-{node}").to_lowercase(), "namespace": namespace, "annotations": annotations});
@@ -137,12 +137,20 @@ pub fn names(world: &World) {
     world.restart_operator();
     run_service(world, "thief", "ledger", "n1", "10.244.3.4");
     has("ledger__consul-mesh__thief", 1);
+    run_service(world, "thief", "LEDGER", "n2", "10.244.3.5");
+    has("ledger__consul-mesh__thief", 2);
     has("ledger", 0);
     super::problems::wait_for_event(world, "thief", "belongs to another namespace");
 
     let shared = json!([{"name": "ledger", "serviceAccounts": ["bank/*", "thief/consul-mesh"]}]);
     world.patch(&path_of(&cluster), &json!({"spec": {"mesh": {"services": shared}}}));
-    has("ledger", 1);
+    has("ledger", 2);
+
+    let annotations = json!({"concord.dev/plaintext-ports": "9090"});
+    world.patch("/api/v1/namespaces/thief", &json!({"metadata": {"annotations": annotations}}));
+    world.wait_for_consul("/v1/catalog/service/ledger", |response| {
+        response.json()[0]["ServiceMeta"]["concord-plaintext-ports"] == "9090"
+    });
     world.patch(&path_of(&cluster), &json!({"spec": {"mesh": {"enabled": false}}}));
     has("ledger", 0);
     world.delete(&path_of(&cluster));

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use serde_json::{Value, json};
 use tests::eventually;
 
-use super::world::{SERVER, TIMEOUT, World};
+use super::world::{MANAGEMENT, SERVER, TIMEOUT, World};
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 const COREFILE: &str = ".:53 {\n    kubernetes cluster.local\n}\n";
@@ -56,6 +56,11 @@ fn attacks(address: &str) -> Vec<(&'static str, Value)> {
         ("ConsulACLPolicy", json!({"cluster": foreign, "rules": ""})),
         ("ConsulACLRole", json!({"cluster": foreign, "policies": ["a"]})),
         ("ConsulACLToken", json!({"cluster": foreign})),
+        ("ConsulACLAuthMethod", json!({"cluster": foreign, "type": "jwt", "config": {}})),
+        (
+            "ConsulACLBindingRule",
+            json!({"cluster": foreign, "authMethod": "a", "selector": "", "bindType": "role", "bindName": "a"}),
+        ),
         ("ConsulConfigEntry", json!({"cluster": foreign, "kind": "service-defaults", "name": "a"})),
         ("ConsulIntention", json!({"cluster": foreign, "source": "a", "destination": "b", "action": "allow"})),
         ("ConsulCatalogSync", json!({"cluster": foreign, "toConsul": {"enabled": true}})),
@@ -127,6 +132,84 @@ pub fn confined(world: &World) {
     for path in paths.iter().chain([&second, &first, &own]) {
         world.delete(path);
     }
+}
+
+/// Returns resources with which the owner of the service `cart` tries to affect others.
+fn overreach() -> Vec<(&'static str, Value)> {
+    let allow = |destination: &str| json!({"source": "cart", "destination": destination, "action": "allow"});
+    let entry = |kind: &str, name: &str, entry: Value| json!({"kind": kind, "name": name, "entry": entry});
+    let intentions = ["vault", "VAULT", "unknown", "*", "default/cart"].map(|name| ("ConsulIntention", allow(name)));
+    let entries = [
+        entry("service-defaults", "vault", json!({})),
+        entry("proxy-defaults", "global", json!({})),
+        entry("service-defaults", "cart", json!({"EnvoyExtensions": []})),
+        entry("service-resolver", "cart", json!({"Redirect": {"Service": "vault"}})),
+    ];
+    intentions.into_iter().chain(entries.map(|spec| ("ConsulConfigEntry", spec))).collect()
+}
+
+/// Declares intentions and config entries as the editor of a namespace, in the cluster of another one.
+pub fn teams(world: &World) {
+    let platform = world.namespace("platform");
+    world.secret(&platform, "consul-bootstrap-acl-token", &json!({"token": MANAGEMENT}));
+    let mesh = json!({"enabled": true, "services": [{"name": "vault", "serviceAccounts": ["safe/*"]}]});
+    let spec = json!({"server": {"replicas": 1}, "mesh": mesh});
+    let cluster = world.create(&resource(&platform, "ConsulCluster", "consul", &spec));
+    let cluster = format!("{}/consul", World::path(&cluster));
+    super::operations::start_pod(world, &platform);
+    let metadata = json!({"name": "team", "labels": {"concord.dev/mesh": "enabled"}});
+    world.create(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}));
+    make_editor(world, "team", "alice");
+    super::mesh_access::run_service(world, "team", "vault", "n1", "10.244.4.1");
+    super::mesh_access::run_service(world, "team", "cart", "n1", "10.244.4.2");
+    world.wait_for_consul("/v1/catalog/service/cart", |response| response.json()[0].is_object());
+    let declare = |kind: &str, name: &str, mut spec: Value| {
+        spec["cluster"] = json!({"name": "consul", "namespace": platform});
+        spec["care"] = json!({"takeOver": true, "repairSeconds": 1});
+        create_as(world, "alice", &resource("team", kind, name, &spec))
+    };
+    let intention = |source: &str, action: &str| json!({"source": source, "destination": "cart", "action": action});
+    let exact = |source: &str| format!("/v1/connect/intentions/exact?source={source}&destination=cart");
+    let own = declare("ConsulIntention", "own", intention("web", "allow"));
+    world.wait_for(&own, "Ready", "NotPermitted");
+    world.patch(&cluster, &json!({"spec": {"mesh": {"delegation": "Owned"}}}));
+    let spec = json!({"kind": "service-defaults", "name": "cart", "entry": {"protocol": "http"}});
+    let entry = declare("ConsulConfigEntry", "own", spec);
+    for path in [&own, &entry] {
+        world.wait_for(path, "Ready", "Synced");
+    }
+    assert_eq!(world.consul("GET", &exact("web"), "").json()["Action"], "allow");
+
+    let attacks =
+        overreach().into_iter().zip(0..).map(|((kind, spec), at)| declare(kind, &format!("attack-{at}"), spec));
+    for path in attacks.collect::<Vec<_>>() {
+        world.wait_for(&path, "Ready", "NotPermitted");
+        world.delete(&path);
+    }
+
+    // The objects of administrators stay as they are, and administrators can take over those of a team.
+    assert_eq!(world.consul("PUT", &exact("evil"), r#"{"Action": "deny"}"#).status, 200);
+    let replacing = declare("ConsulIntention", "replacing", intention("evil", "allow"));
+    world.wait_for(&replacing, "Ready", "Exists");
+    let mut spec = intention("web", "deny");
+    (spec["cluster"], spec["care"]) = (json!({"name": "consul"}), json!({"takeOver": true}));
+    let overriding = world.ours(&platform, "ConsulIntention", "overriding", spec);
+    world.wait_for(&overriding, "Ready", "Synced");
+    assert!(!world.wait_for(&own, "Ready", "Conflict")["status"].to_string().contains("overriding"));
+    for path in [&replacing, &own, &entry] {
+        world.delete(path);
+    }
+    assert_eq!(
+        ["evil", "web"].map(|source| world.consul("GET", &exact(source), "").json()["Action"].clone()),
+        ["deny"; 2]
+    );
+    assert_eq!(world.consul("GET", "/v1/config/service-defaults/cart", "").status, 404);
+
+    world.delete(&overriding);
+    world.consul("DELETE", &exact("evil"), "");
+    world.patch(&cluster, &json!({"spec": {"mesh": {"enabled": false}}}));
+    world.wait_for_consul("/v1/catalog/service/cart", |response| response.json()[0].is_null());
+    world.delete(&cluster);
 }
 
 /// Checks that a user who may only write the operator's resources cannot read Secrets or run pods through them.

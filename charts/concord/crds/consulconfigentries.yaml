@@ -75,9 +75,19 @@ spec:
                     pattern: ^https?://[^/\s]+$
                     type: string
                   name:
-                    description: Name of a `ConsulCluster` in the same namespace.
+                    description: Name of a `ConsulCluster`.
                     minLength: 1
                     nullable: true
+                    pattern: ^[a-z0-9][a-z0-9.-]*$
+                    type: string
+                  namespace:
+                    description: |-
+                      Namespace of the `ConsulCluster`. With another one than that of this resource, it can only concern services that the mesh of
+                      the cluster delegates to its namespace.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    pattern: ^[a-z0-9-]+$
                     type: string
                   token:
                     description: ACL token. Defaults to the management token of the `ConsulCluster`.
@@ -97,10 +107,14 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: spec.cluster needs one of name (of a ConsulCluster in this namespace) and address
+                - message: spec.cluster needs one of name (of a ConsulCluster) and address
                   rule: has(self.name) != has(self.address)
                 - message: spec.cluster.name cannot be changed
                   rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
+                - message: spec.cluster.namespace cannot be set with address or token
+                  rule: '!has(self.__namespace__) || !has(self.address) && !has(self.token)'
+                - message: spec.cluster.namespace cannot be changed
+                  rule: has(self.__namespace__) == has(oldSelf.__namespace__) && (!has(self.__namespace__) || self.__namespace__ == oldSelf.__namespace__)
               entry:
                 default: {}
                 description: Other fields of the entry, as in the documentation of Consul.

@@ -120,6 +120,8 @@ rules:
 - apiGroups:
   - concord.dev
   resources:
+  - consulaclauthmethods
+  - consulaclbindingrules
   - consulaclpolicies
   - consulaclroles
   - consulacltokens
@@ -139,6 +141,8 @@ rules:
 - apiGroups:
   - concord.dev
   resources:
+  - consulaclauthmethods/status
+  - consulaclbindingrules/status
   - consulaclpolicies/status
   - consulaclroles/status
   - consulacltokens/status
@@ -155,6 +159,8 @@ rules:
 - apiGroups:
   - concord.dev
   resources:
+  - consulaclauthmethods/finalizers
+  - consulaclbindingrules/finalizers
   - consulaclpolicies/finalizers
   - consulaclroles/finalizers
   - consulacltokens/finalizers
@@ -225,6 +231,8 @@ cluster:
   - customresourcedefinitions
   resourceNames:
   - consulclusters.concord.dev
+  - consulaclauthmethods.concord.dev
+  - consulaclbindingrules.concord.dev
   - consulaclpolicies.concord.dev
   - consulaclroles.concord.dev
   - consulacltokens.concord.dev
@@ -271,6 +279,8 @@ release:
   - concord.dev
   resources:
   - consulclusters
+  - consulaclauthmethods
+  - consulaclbindingrules
   - consulaclpolicies
   - consulaclroles
   - consulacltokens
@@ -303,6 +313,8 @@ authors:
         - UPDATE
         resources:
         - consulclusters
+        - consulaclauthmethods
+        - consulaclbindingrules
         - consulaclpolicies
         - consulaclroles
         - consulacltokens
@@ -349,6 +361,8 @@ authors:
     - concord.dev
     resources:
     - consulclusters
+    - consulaclauthmethods
+    - consulaclbindingrules
     - consulaclpolicies
     - consulaclroles
     - consulacltokens
@@ -376,6 +390,8 @@ authors:
     - concord.dev
     resources:
     - consulclusters
+    - consulaclauthmethods
+    - consulaclbindingrules
     - consulaclpolicies
     - consulaclroles
     - consulacltokens
@@ -408,6 +424,8 @@ authors:
     - concord.dev
     resources:
     - consulclusters
+    - consulaclauthmethods
+    - consulaclbindingrules
     - consulaclpolicies
     - consulaclroles
     - consulacltokens

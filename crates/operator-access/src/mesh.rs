@@ -1,7 +1,9 @@
 //! Choice of the one cluster whose mesh the pods join, and the gaps in its protection.
 
+use std::collections::BTreeMap;
+
 use kube::ResourceExt as _;
-use operator_api::{AclPolicy, ConsulCluster, ConsulClusterSpec, Plaintext};
+use operator_api::{AclPolicy, ConsulCluster, ConsulClusterSpec, Delegation, Plaintext};
 
 use crate::Trust;
 
@@ -22,6 +24,23 @@ pub fn holder<'a>(trust: &Trust, clusters: impl IntoIterator<Item = &'a ConsulCl
 #[must_use]
 pub fn reserves(cluster: &ConsulCluster) -> bool {
     cluster.spec.mesh.enabled && (has_condition(cluster) || !is_idle(cluster))
+}
+
+/// Returns whether the mesh of a cluster lets a namespace declare the intentions and config entries of a service. `owners` are the
+/// first users of names, as `NAMESPACE/ACCOUNT` by the name in lower case.
+#[must_use]
+pub fn delegates(cluster: &ConsulCluster, owners: &BTreeMap<String, String>, namespace: &str, service: &str) -> bool {
+    let mesh = &cluster.spec.mesh;
+    let is_own = |account: &String| account.split_once('/').is_some_and(|(owner, _)| owner == namespace);
+    let listed: Vec<_> = mesh.services.iter().filter(|listed| listed.name.eq_ignore_ascii_case(service)).collect();
+    let is_listed = listed.iter().flat_map(|listed| &listed.service_accounts).any(is_own);
+    let is_first = listed.is_empty() && owners.get(&service.to_ascii_lowercase()).is_some_and(is_own);
+    let is_delegated = match mesh.delegation {
+        Delegation::None => false,
+        Delegation::Listed => is_listed,
+        Delegation::Owned => is_listed || is_first,
+    };
+    mesh.enabled && has_condition(cluster) && !service.contains('*') && is_delegated
 }
 
 fn has_condition(cluster: &ConsulCluster) -> bool {

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::{ClusterRef, DeclaredStatus, SyncOptions, rules};
 
 /// The rule that keeps a name as it was.
-const SAME_NAME: &str = "has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)";
+pub(crate) const SAME_NAME: &str =
+    "has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)";
 
 /// ACL policy.
 #[derive(CustomResource, JsonSchema, Clone, Debug, Deserialize, PartialEq, Serialize)]

@@ -31,6 +31,41 @@ pub struct ClusterRef {
     pub token: Option<SecretKey>,
 }
 
+/// Reference to a Consul cluster: a `ConsulCluster`, or the address of any other cluster.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(extend("x-kubernetes-validations" = rules(&[
+    ("has(self.name) != has(self.address)", "spec.cluster needs one of name (of a ConsulCluster) and address"),
+    ("has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)", "spec.cluster.name cannot be changed"),
+    ("!has(self.__namespace__) || !has(self.address) && !has(self.token)", "spec.cluster.namespace cannot be set with address or token"),
+    ("has(self.__namespace__) == has(oldSelf.__namespace__) && (!has(self.__namespace__) || self.__namespace__ == oldSelf.__namespace__)", "spec.cluster.namespace cannot be changed"),
+])))]
+pub struct SharedClusterRef {
+    /// Name of a `ConsulCluster`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1), regex(pattern = r"^[a-z0-9][a-z0-9.-]*$"))]
+    pub name: Option<String>,
+    /// Namespace of the `ConsulCluster`. With another one than that of this resource, it can only concern services that the mesh of
+    /// the cluster delegates to its namespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63), regex(pattern = r"^[a-z0-9-]+$"))]
+    pub namespace: Option<String>,
+    /// URL of an agent of another cluster, such as `http://consul.example:8500`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^https?://[^/\s]+$"))]
+    pub address: Option<String>,
+    /// ACL token. Defaults to the management token of the `ConsulCluster`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token: Option<SecretKey>,
+}
+
+impl From<SharedClusterRef> for ClusterRef {
+    /// Returns the reference within the namespace of the cluster.
+    fn from(shared: SharedClusterRef) -> Self {
+        Self { name: shared.name, address: shared.address, token: shared.token }
+    }
+}
+
 /// Reference to a key in a Secret.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

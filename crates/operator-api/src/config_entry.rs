@@ -7,7 +7,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::{ClusterRef, DeclaredStatus, SyncOptions, rules};
+use crate::{DeclaredStatus, SharedClusterRef, SyncOptions, rules};
 
 /// Config entry.
 #[derive(CustomResource, JsonSchema, Clone, Debug, Deserialize, PartialEq, Serialize)]
@@ -35,7 +35,7 @@ use crate::{ClusterRef, DeclaredStatus, SyncOptions, rules};
 ])))]
 pub struct ConsulConfigEntrySpec {
     /// Cluster.
-    pub cluster: ClusterRef,
+    pub cluster: SharedClusterRef,
     /// Kind of the entry, such as `service-defaults`.
     #[schemars(regex(pattern = r"^[a-z]+(-[a-z]+)*$"))]
     pub kind: String,

@@ -7,8 +7,8 @@ use crate::backup::{ConsulBackup, ConsulBackupSchedule, ConsulRestore};
 use crate::catalog_sync::ConsulCatalogSync;
 use crate::operation::ConsulOperation;
 use crate::{
-    ConsulACLPolicy, ConsulACLRole, ConsulACLToken, ConsulCluster, ConsulClusterSpec, ConsulConfigEntry,
-    ConsulIntention, ConsulKV,
+    ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken, ConsulCluster,
+    ConsulClusterSpec, ConsulConfigEntry, ConsulIntention, ConsulKV,
 };
 
 /// Returns all definitions in the order to apply them.
@@ -20,6 +20,8 @@ pub fn all() -> Vec<CustomResourceDefinition> {
 #[must_use]
 pub fn other_definitions() -> Vec<CustomResourceDefinition> {
     vec![
+        ConsulACLAuthMethod::crd(),
+        ConsulACLBindingRule::crd(),
         ConsulACLPolicy::crd(),
         ConsulACLRole::crd(),
         ConsulACLToken::crd(),

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::{ClusterRef, DeclaredStatus, SyncOptions, rules};
+use crate::{DeclaredStatus, SharedClusterRef, SyncOptions, rules};
 
 /// Intention between two services.
 #[derive(CustomResource, JsonSchema, Clone, Debug, Deserialize, PartialEq, Serialize)]
@@ -32,7 +32,7 @@ use crate::{ClusterRef, DeclaredStatus, SyncOptions, rules};
 ])))]
 pub struct ConsulIntentionSpec {
     /// Cluster.
-    pub cluster: ClusterRef,
+    pub cluster: SharedClusterRef,
     /// Name of the source service, or `*` for all.
     #[schemars(length(min = 1))]
     pub source: String,

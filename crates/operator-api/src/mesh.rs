@@ -25,6 +25,8 @@ pub struct Mesh {
     /// Owners of service names. Any other name belongs to the namespace and ServiceAccount that uses it first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<MeshService>,
+    /// Services whose namespace can declare their intentions and config entries in this cluster.
+    pub delegation: Delegation,
     /// Priority class of the node proxies; empty for none.
     pub priority_class_name: String,
     /// Resource requests and limits of each node proxy.
@@ -46,6 +48,18 @@ pub struct MeshService {
     pub service_accounts: Vec<String>,
 }
 
+/// Services whose namespace can declare their intentions and config entries.
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+pub enum Delegation {
+    /// No services.
+    None,
+    /// Those in `spec.mesh.services`.
+    #[default]
+    Listed,
+    /// Also those whose name the namespace has used first. Reserve the names of all services outside of Kubernetes before.
+    Owned,
+}
+
 impl Default for Mesh {
     fn default() -> Self {
         let envoy_image = format!("docker.io/envoyproxy/envoy:distroless-v{}", model::ENVOY_VERSION);
@@ -55,6 +69,7 @@ impl Default for Mesh {
             cni: Cni::default(),
             envoy_image,
             services: Vec::new(),
+            delegation: Delegation::default(),
             priority_class_name: "system-node-critical".to_owned(),
             resources: Resources::default(),
             helper_resources: Resources::default(),

@@ -22,6 +22,9 @@ pub enum AccessError {
     /// The namespace may not choose the address.
     #[error(transparent)]
     NotPermitted(#[from] NotPermitted),
+    /// The object concerns more than the services of its namespace.
+    #[error("{0}")]
+    NotDelegated(String),
     /// The ConsulCluster does not exist.
     #[error("there is no ConsulCluster {0} in this namespace")]
     NoCluster(String),

@@ -1,12 +1,15 @@
-//! `ConsulACLPolicy`, `ConsulACLRole` and `ConsulACLToken`: ACL objects, and tokens whose secrets are stored in
-//! Kubernetes.
+//! Policies, roles, auth methods, binding rules, and tokens whose secrets are stored in Kubernetes.
 
+use consul_objects::{Access, DesiredState, ObjectLocation};
 use kube::ResourceExt;
-use operator_api::{ConsulACLPolicy, ConsulACLRole, ConsulACLToken, NodeIdentity, ServiceIdentity};
+use kubernetes_catalog::node_access::METHOD;
+use operator_api::{
+    ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken, NodeIdentity,
+    ServiceIdentity,
+};
 use serde_json::{Value, json};
 
 use super::desired::{DesiredObject, common_parts};
-use super::objects::{Access, DesiredState, ObjectLocation};
 use super::secrets::{Input, Prerequisite};
 
 /// Returns the common fields of roles and tokens in Consul's API.
@@ -74,5 +77,64 @@ impl DesiredObject for ConsulACLToken {
         body["Roles"] = links(&spec.roles);
         body["Local"] = json!(spec.local);
         Ok(DesiredState::document(ObjectLocation::Access(Access::Token, accessor.clone()), body))
+    }
+}
+
+/// Refuses the auth method that the operator keeps for the node proxies.
+fn check_method(name: &str) -> Result<(), String> {
+    match name.eq_ignore_ascii_case(METHOD) {
+        true => Err(format!("the auth method {METHOD} belongs to the service mesh; choose another name")),
+        false => Ok(()),
+    }
+}
+
+impl DesiredObject for ConsulACLAuthMethod {
+    common_parts!();
+
+    fn need(&self) -> Prerequisite {
+        self.spec.value_from.clone().map_or(Prerequisite::Nothing, Prerequisite::Value)
+    }
+
+    fn desired(&self, input: &Input) -> Result<DesiredState, String> {
+        let spec = &self.spec;
+        let name = spec.name.clone().unwrap_or_else(|| self.name_any());
+        check_method(&name)?;
+        let mut config = spec.config.0.clone();
+        if let Input::Value(bytes) = input {
+            let field = spec.kind.credential().ok_or("spec.valueFrom must not be set: this type has no credential")?;
+            let text = str::from_utf8(bytes).map_err(|_| "the value that spec.valueFrom names is not text")?;
+            if config.keys().any(|key| key.eq_ignore_ascii_case(field)) {
+                return Err(format!("spec.config.{field} must not be set together with spec.valueFrom"));
+            }
+            config.insert(field.to_owned(), text.trim().into());
+        }
+        let body = json!({
+            "Name": name,
+            "Type": spec.kind,
+            "DisplayName": spec.display_name,
+            "Description": spec.description,
+            "MaxTokenTTL": spec.max_token_ttl,
+            "TokenLocality": spec.token_locality,
+            "Config": config,
+        });
+        Ok(DesiredState::document(ObjectLocation::Access(Access::AuthMethod, name), body))
+    }
+}
+
+impl DesiredObject for ConsulACLBindingRule {
+    common_parts!();
+
+    fn desired(&self, _: &Input) -> Result<DesiredState, String> {
+        let spec = &self.spec;
+        check_method(&spec.auth_method)?;
+        let mark = format!("[ConsulACLBindingRule {}/{}]", self.namespace().unwrap_or_default(), self.name_any());
+        let body = json!({
+            "AuthMethod": spec.auth_method,
+            "Description": format!("{} {mark}", spec.description).trim_start(),
+            "Selector": spec.selector,
+            "BindType": spec.bind_type,
+            "BindName": spec.bind_name,
+        });
+        Ok(DesiredState::document(ObjectLocation::BindingRule { method: spec.auth_method.clone(), mark }, body))
     }
 }

@@ -1,14 +1,18 @@
 //! `ConsulConfigEntry`: a config entry of any kind.
 
+use consul_objects::{DesiredState, ObjectLocation};
 use operator_api::ConsulConfigEntry;
 use serde_json::Value;
 
 use super::desired::{DesiredObject, common_parts};
-use super::objects::{DesiredState, ObjectLocation};
 use super::secrets::Input;
 
 impl DesiredObject for ConsulConfigEntry {
     common_parts!();
+
+    fn cluster_namespace(&self) -> Option<&str> {
+        self.spec.cluster.namespace.as_deref()
+    }
 
     fn desired(&self, _: &Input) -> Result<DesiredState, String> {
         let spec = &self.spec;

@@ -4,20 +4,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use consul_objects::{self as objects, Decision, LiveObject, ObjectLocation, decide, teams};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 use kube::runtime::controller::Action as Requeue;
 use kube::runtime::events::EventType;
 use kube::runtime::reflector::Store;
 use kube::runtime::{Controller, watcher};
-use operator_api::{DeclaredStatus, Deletion};
+use operator_api::{ClusterRef, DeclaredStatus, Deletion};
 use thiserror::Error;
 
 use super::access::{AccessError, connect};
 use super::conditions::{ConditionUpdate, condition};
 use super::context::{REQUEUE_FAILED, ResourceContext, deleted_since, run_controller};
-use super::desired::{Decision, DesiredObject, decide};
-use super::objects::{self, LiveObject, ObjectLocation};
+use super::desired::DesiredObject;
 use super::secrets::{Input, Prerequisite, PrerequisiteError, resolve};
 
 /// Finalizer that keeps an object until it is deleted in Consul.
@@ -49,7 +49,7 @@ impl SyncError {
         let reason = match self {
             Self::Spec(_) => "InvalidSpec",
             Self::Conflict(_) => "Conflict",
-            Self::Access(AccessError::NotPermitted(_)) => "NotPermitted",
+            Self::Access(AccessError::NotPermitted(_) | AccessError::NotDelegated(_)) => "NotPermitted",
             Self::Prerequisite(_) => "MissingInput",
             Self::Consul(error) if error.status().is_some() => "Refused",
             Self::Access(_) | Self::Consul(_) => "Unreachable",
@@ -82,14 +82,7 @@ async fn reconcile<K: DesiredObject>(object: Arc<K>, context: Arc<Context<K>>) -
     resources.set_finalizer(&object, FINALIZER, object.sync_options().deletion == Deletion::Delete).await?;
     let old = object.status().cloned().unwrap_or_default();
     let mut new = old.clone();
-    let outcome = match manager(&context.all, &object) {
-        Some(other) => {
-            // The deletion of this resource must not delete the object of the other one.
-            new.modify_index = 0;
-            Err(SyncError::Conflict(other))
-        }
-        None => synchronize(resources, &object, &mut new).await,
-    };
+    let outcome = synchronize(&context, &object, &mut new).await;
     let verdict = outcome.as_ref().map_or_else(SyncError::verdict, Clone::clone);
     let generation = object.meta().generation.unwrap_or_default();
     let now = Timestamp::now().to_string();
@@ -105,11 +98,32 @@ async fn reconcile<K: DesiredObject>(object: Arc<K>, context: Arc<Context<K>>) -
     Ok(Requeue::requeue(if outcome.is_ok() { settled } else { REQUEUE_FAILED }))
 }
 
+/// Returns the namespace in which the operator looks for the cluster and its token.
+fn home<K: DesiredObject>(object: &K) -> String {
+    object.cluster_namespace().map(str::to_owned).or_else(|| object.namespace()).unwrap_or_default()
+}
+
+/// Returns the namespace of a resource whose cluster is in another one.
+fn team<K: DesiredObject>(object: &K) -> Option<String> {
+    object.namespace().filter(|own| *own != home(object))
+}
+
+/// Connects to the cluster of a resource.
+async fn connect_for<K: DesiredObject>(resources: &ResourceContext, object: &K) -> Result<client::Client, AccessError> {
+    let cluster = object.cluster();
+    // The API server checks this too. An address or a token would be used with the permissions of the other namespace.
+    if team(object).is_some() && (cluster.address.is_some() || cluster.token.is_some()) {
+        return Err(AccessError::NotDelegated("spec.cluster.namespace cannot be set with address or token".to_owned()));
+    }
+    connect(&cluster, resources, &home(object)).await
+}
+
 /// Returns the name of another resource that manages the same object in Consul. If both have written it, the older one keeps it.
+/// Those of teams never displace one in the namespace of the cluster.
 fn manager<K: DesiredObject>(all: &Store<K>, object: &K) -> Option<String> {
     let has_written = |it: &K| it.status().is_some_and(|status| status.modify_index > 0);
-    let cluster = |it: &K| (it.cluster().name.as_ref().and(it.namespace()), it.cluster().display_name().to_owned());
-    let rank = |it: &K| (!has_written(it), it.creation_timestamp(), it.uid());
+    let cluster = |it: &K| (it.cluster().name.map(|_| home(it)), it.cluster().display_name().to_owned());
+    let rank = |it: &K| (team(it).is_some(), !has_written(it), it.creation_timestamp(), it.uid());
     // Each token has a random ID.
     let own = location(object).ok().filter(|_| !matches!(object.need(), Prerequisite::Pair(_)))?;
     let other = all.state().into_iter().find(|other| {
@@ -119,21 +133,41 @@ fn manager<K: DesiredObject>(all: &Store<K>, object: &K) -> Option<String> {
             && cluster(other) == cluster(object)
             && location(&**other).is_ok_and(|theirs| theirs == own)
     })?;
+    if team(object).is_some() && other.namespace() != object.namespace() {
+        return Some("a resource in another namespace".to_owned());
+    }
     Some(format!("{}/{}", other.namespace().unwrap_or_default(), other.name_any()))
 }
 
 /// Compares the object with Consul and writes it at most once.
 async fn synchronize<K: DesiredObject>(
-    resources: &ResourceContext,
+    context: &Context<K>,
     object: &K,
     status: &mut DeclaredStatus,
 ) -> Result<ConditionUpdate, SyncError> {
-    let namespace = object.namespace().unwrap_or_default();
-    resources.trust.check_reference(&namespace, object.cluster()).map_err(AccessError::from)?;
+    let (resources, cluster, team) = (&*context.resources, object.cluster(), team(object));
+    resources.trust.check_reference(&object.namespace().unwrap_or_default(), &cluster).map_err(AccessError::from)?;
+    if let Some(team) = &team {
+        let desired = object.desired(&Input::Nothing).map_err(SyncError::Spec)?;
+        super::teams::check(resources, team, (&home(object), cluster.display_name()), &desired).await?;
+    }
+    if let Some(other) = manager(&context.all, object) {
+        // The deletion of this resource must not delete the object of the other one.
+        status.modify_index = 0;
+        return Err(SyncError::Conflict(other));
+    }
     let input = resolve(resources, object, object.need()).await?;
-    let desired = object.desired(&input).map_err(SyncError::Spec)?;
-    let consul = connect(object.cluster(), resources, &namespace).await?;
+    let mut desired = object.desired(&input).map_err(SyncError::Spec)?;
+    let consul = connect_for(resources, object).await?;
     let mut live = objects::read(&consul, &desired.location).await?;
+    if let Some(team) = &team {
+        if live.as_ref().is_some_and(|live| !teams::belongs_to(live, team)) {
+            status.modify_index = 0;
+            let text = "Consul has an object with this name that another namespace has written; have an administrator delete it";
+            return Ok(ConditionUpdate::no("Exists", text));
+        }
+        teams::mark(&mut desired, team);
+    }
     let generation = object.meta().generation.unwrap_or_default();
     let decision = decide(&desired, live.as_ref(), status, generation, object.sync_options());
     match decision {
@@ -169,13 +203,15 @@ async fn finalize<K: DesiredObject>(
     since: SignedDuration,
 ) -> kube::Result<Requeue> {
     let is_held = object.finalizers().iter().any(|it| it == FINALIZER);
+    // A cluster in another namespace does not end with this one.
+    let own_cluster = if team(object).is_some() { ClusterRef::default() } else { object.cluster() };
     let is_ours = object.status().is_some_and(|status| status.modify_index > 0);
     if is_held
         && is_ours
         && object.sync_options().deletion == Deletion::Delete
         && let Err(error) = remove(resources, object).await
     {
-        if since < CLEAN_UP_MAX && !resources.is_ending(object, object.cluster()).await {
+        if since < CLEAN_UP_MAX && !resources.is_ending(object, &own_cluster).await {
             tracing::info!(kind = %K::kind(&()), name = object.name_any(), "not deleted in Consul yet: {error}");
             return Ok(Requeue::requeue(REQUEUE_FAILED));
         }
@@ -199,8 +235,9 @@ fn location<K: DesiredObject>(object: &K) -> Result<ObjectLocation, SyncError> {
 
 async fn remove<K: DesiredObject>(resources: &ResourceContext, object: &K) -> Result<(), SyncError> {
     let location = location(object)?;
-    let consul = connect(object.cluster(), resources, &object.namespace().unwrap_or_default()).await?;
-    match objects::read(&consul, &location).await? {
+    let consul = connect_for(resources, object).await?;
+    let is_own = |live: &LiveObject| team(object).is_none_or(|team| teams::belongs_to(live, &team));
+    match objects::read(&consul, &location).await?.filter(is_own) {
         Some(live) => Ok(objects::remove(&consul, &location, &live).await?),
         None => Ok(()),
     }

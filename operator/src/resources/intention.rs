@@ -1,16 +1,20 @@
 //! `ConsulIntention`: an intention, which allows or denies connections between services.
 
+use consul_objects::{DesiredState, ObjectLocation};
 use model::Json;
 use operator_api::ConsulIntention;
 use operator_api::intention::Permission;
 use serde_json::json;
 
 use super::desired::{DesiredObject, common_parts};
-use super::objects::{DesiredState, ObjectLocation};
 use super::secrets::Input;
 
 impl DesiredObject for ConsulIntention {
     common_parts!();
+
+    fn cluster_namespace(&self) -> Option<&str> {
+        self.spec.cluster.namespace.as_deref()
+    }
 
     fn desired(&self, _: &Input) -> Result<DesiredState, String> {
         let spec = &self.spec;

@@ -1,9 +1,9 @@
 //! `ConsulKV`: a key in the KV store, with its value in the spec, in a Secret or in a ConfigMap.
 
+use consul_objects::DesiredState;
 use operator_api::ConsulKV;
 
 use super::desired::{DesiredObject, common_parts};
-use super::objects::DesiredState;
 use super::secrets::{Input, Prerequisite};
 
 impl DesiredObject for ConsulKV {

@@ -2,7 +2,7 @@
 //! operations.
 //!
 //! Each refers to a `ConsulCluster` in its namespace or to any other cluster by its address. Pure functions determine
-//! the next action (`desired::decide`, `operation::next`); the controllers do the IO.
+//! the next action (`consul_objects::decide`, `operation::next`); the controllers do the IO.
 
 pub mod access;
 pub mod acl;
@@ -13,8 +13,8 @@ mod controller;
 pub mod desired;
 pub mod intention;
 pub mod kv;
-pub mod objects;
 pub mod secrets;
+mod teams;
 
 use std::sync::Arc;
 
@@ -27,6 +27,8 @@ pub async fn run(resources: Arc<ResourceContext>) {
         controller::run::<operator_api::ConsulACLPolicy>(Arc::clone(&resources)),
         controller::run::<operator_api::ConsulACLRole>(Arc::clone(&resources)),
         controller::run::<operator_api::ConsulACLToken>(Arc::clone(&resources)),
+        controller::run::<operator_api::ConsulACLAuthMethod>(Arc::clone(&resources)),
+        controller::run::<operator_api::ConsulACLBindingRule>(Arc::clone(&resources)),
         controller::run::<operator_api::ConsulConfigEntry>(Arc::clone(&resources)),
         controller::run::<operator_api::ConsulIntention>(resources),
     );

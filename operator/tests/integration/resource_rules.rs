@@ -5,7 +5,10 @@ use kube::core::cel::ValidationErrors;
 use operator_api::backup::{ConsulBackup, ConsulBackupSchedule, ConsulRestore};
 use operator_api::catalog_sync::ConsulCatalogSync;
 use operator_api::operation::ConsulOperation;
-use operator_api::{ConsulACLPolicy, ConsulACLRole, ConsulACLToken, ConsulConfigEntry, ConsulIntention, ConsulKV};
+use operator_api::{
+    ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken, ConsulConfigEntry,
+    ConsulIntention, ConsulKV,
+};
 
 /// Returns the YAML of an object, with `cluster: {name: c}` if the spec names none.
 fn text(kind: &str, name: &str, spec: &str) -> String {
@@ -99,6 +102,27 @@ fn an_intention_has_an_action_or_permissions() {
     refused!(ConsulIntention, "source: a, destination: b", "either spec.action or spec.permissions");
     let both = "source: a, destination: b, action: deny, permissions: [{action: allow}]";
     refused!(ConsulIntention, both, "either spec.action or spec.permissions");
+}
+
+#[test]
+fn a_cluster_in_another_namespace_has_only_a_name() {
+    let spec = |cluster: &str| format!("source: a, destination: b, action: deny, cluster: {{{cluster}}}");
+    let shared = spec("name: c, namespace: n");
+    accepted!(ConsulIntention, &shared);
+    refused!(ConsulIntention, &spec("address: 'http://c:1', namespace: n"), "cannot be set with");
+    refused!(ConsulIntention, &spec("name: c, namespace: n, token: {name: s, key: t}"), "cannot be set with");
+    assert!(change!(ConsulIntention, &shared, &shared).is_ok());
+    assert_rejected(change!(ConsulIntention, &shared, &spec("name: c")), "spec.cluster.namespace cannot be changed");
+}
+
+#[test]
+fn logins_keep_their_auth_method() {
+    let (old, new) = ("type: jwt, config: {}", "type: oidc, config: {}");
+    assert!(change!(ConsulACLAuthMethod, old, "type: jwt, config: {BoundIssuer: a}").is_ok());
+    assert_rejected(change!(ConsulACLAuthMethod, old, new), "spec.type cannot be changed");
+    let rule = |method: &str| format!("authMethod: {method}, selector: '', bindType: role, bindName: r");
+    assert!(change!(ConsulACLBindingRule, &rule("a"), &rule("a")).is_ok());
+    assert_rejected(change!(ConsulACLBindingRule, &rule("a"), &rule("b")), "spec.authMethod cannot be changed");
 }
 
 #[test]

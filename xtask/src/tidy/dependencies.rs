@@ -140,6 +140,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "client",
             "config",
+            "consul-objects",
             "jwt",
             "kubectl-plugin",
             "kubernetes-catalog",
@@ -150,6 +151,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("sidecar-injector", &["client", "kubernetes-catalog", "model"]),
+    ("consul-objects", &["client", "model", "operator-api"]),
     ("operator-access", &["operator-api"]),
     ("kubectl-plugin", &["model", "operator-api"]),
     ("kubernetes-catalog", &["model", "operator-api"]),

@@ -1,8 +1,16 @@
 //! Consul objects that can be declared: their API paths, and functions to read, write and delete them.
+//!
+//! `decision` chooses the next action, and `teams` limits what a namespace can declare in the cluster of another one.
+
+mod decision;
+pub mod teams;
 
 use client::{Client, Error, Method, PutOptions, QueryOptions};
 use model::{Json, Key};
+use operator_api::login::AuthMethodType;
 use serde_json::json;
+
+pub use decision::{Decision, decide};
 
 /// Status code for an object that does not exist.
 const NOT_FOUND: u16 = 404;
@@ -12,8 +20,15 @@ const NOT_FOUND: u16 = 404;
 pub enum ObjectLocation {
     /// A key in the KV store.
     Key(String),
-    /// A policy or role by its name, or a token by its accessor ID.
+    /// A policy, role or auth method by its name, or a token by its accessor ID.
     Access(Access, String),
+    /// A binding rule. It has no name.
+    BindingRule {
+        /// Name of its auth method.
+        method: String,
+        /// End of its description.
+        mark: String,
+    },
     /// A config entry.
     Entry {
         /// Kind, such as `service-defaults`.
@@ -39,6 +54,8 @@ pub enum Access {
     Role,
     /// A token.
     Token,
+    /// An auth method.
+    AuthMethod,
 }
 
 impl Access {
@@ -48,6 +65,7 @@ impl Access {
             Self::Policy => "policy",
             Self::Role => "role",
             Self::Token => "token",
+            Self::AuthMethod => "auth-method",
         }
     }
 }
@@ -92,9 +110,16 @@ impl DesiredState {
         Self { location, body: Body::Document(body) }
     }
 
-    /// Reports whether Consul returns the content unchanged, so that any difference is relevant.
-    pub fn is_exact(&self) -> bool {
-        matches!(self.body, Body::Value(..))
+    /// Reports whether content differs that can come from a Secret, and so change without the spec. Consul returns it unchanged.
+    fn has_other_input(&self, live: &LiveObject) -> bool {
+        match (&self.location, &self.body, &live.body) {
+            (ObjectLocation::Access(Access::AuthMethod, _), Body::Document(desired), Body::Document(live)) => {
+                let differs = |field| desired["Config"].get(field).is_some_and(|value| *value != live["Config"][field]);
+                AuthMethodType::CREDENTIALS.into_iter().any(differs)
+            }
+            (_, Body::Value(..), _) => !self.fits(live),
+            (_, Body::Document(_), _) => false,
+        }
     }
 
     /// Reports whether the object in Consul has the requested content. Consul may add fields.
@@ -134,7 +159,14 @@ pub async fn read(consul: &Client, location: &ObjectLocation) -> Result<Option<L
                 body: Body::Value(entry.value.0.to_vec(), entry.flags),
             }));
         }
-        ObjectLocation::Access(Access::Token, accessor) => consul.acl_read(&["token", accessor], &[], &options).await,
+        ObjectLocation::Access(kind @ (Access::Token | Access::AuthMethod), id) => {
+            consul.acl_read(&[kind.word(), id], &[], &options).await
+        }
+        ObjectLocation::BindingRule { method, mark } => {
+            let all = consul.acl_read(&["binding-rules"], &[("authmethod", method)], &options).await?;
+            let fits = |it: &&Json| it["Description"].as_str().is_some_and(|text| text.ends_with(mark));
+            Ok(all.as_array().and_then(|all| all.iter().find(fits)).cloned().unwrap_or_default())
+        }
         ObjectLocation::Access(kind, name) => consul.acl_read(&[kind.word(), "name", name], &[], &options).await,
         ObjectLocation::Entry { kind, name } => consul.document(&["config", kind, name], &[], &options).await,
         ObjectLocation::Intention { source, destination } => {
@@ -152,7 +184,12 @@ pub async fn read(consul: &Client, location: &ObjectLocation) -> Result<Option<L
     if document.is_null() {
         return Ok(None);
     }
-    let id = ["AccessorID", "ID"].iter().find_map(|field| document[*field].as_str()).unwrap_or_default().to_owned();
+    let is_method = matches!(location, ObjectLocation::Access(Access::AuthMethod, _));
+    let id = if is_method { &["Name"][..] } else { &["AccessorID", "ID"] }
+        .iter()
+        .find_map(|field| document[*field].as_str())
+        .unwrap_or_default()
+        .to_owned();
     Ok(Some(LiveObject {
         id,
         index: document["ModifyIndex"].as_u64().unwrap_or_default(),
@@ -189,6 +226,10 @@ pub async fn write(consul: &Client, desired: &DesiredState, live: Option<&LiveOb
             };
             consul.write_document(method, &path, &[], body).await.map(drop)
         }
+        (ObjectLocation::BindingRule { .. }, Body::Document(body)) => {
+            let path: Vec<&str> = std::iter::once("binding-rule").chain(id).collect();
+            consul.acl_put(&path, body, "").await.map(drop)
+        }
         (ObjectLocation::Access(kind, _), Body::Document(body)) => {
             let path: Vec<&str> = std::iter::once(kind.word()).chain(id).collect();
             consul.acl_put(&path, body, "").await.map(drop)
@@ -205,6 +246,7 @@ pub async fn remove(consul: &Client, location: &ObjectLocation, live: &LiveObjec
         // Deletes only the version that was read, so that a newer value is kept.
         ObjectLocation::Key(key) => consul.kv_delete(&Key::new(key), Some(live.index), "").await.map(drop),
         ObjectLocation::Access(kind, _) => consul.acl_delete(&[kind.word(), &live.id], "").await,
+        ObjectLocation::BindingRule { .. } => consul.acl_delete(&["binding-rule", &live.id], "").await,
         ObjectLocation::Entry { kind, name } => {
             consul.write_document(Method::Delete, &["config", kind, name], &[], &Json::Null).await.map(drop)
         }

@@ -1,0 +1,240 @@
+# Generated from the operator's Rust types by `cargo xtask crds`. Do not edit.
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: consulaclauthmethods.concord.dev
+spec:
+  group: concord.dev
+  names:
+    categories:
+    - consul
+    kind: ConsulACLAuthMethod
+    plural: consulaclauthmethods
+    singular: consulaclauthmethod
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=='Ready')].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=='Ready')].reason
+      name: Reason
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: 'An auth method: exchanges credentials of another system for tokens.'
+        properties:
+          spec:
+            description: Auth method.
+            properties:
+              care:
+                default:
+                  deletion: Delete
+                  takeOver: false
+                  repairSeconds: 30
+                description: Options for the synchronization.
+                properties:
+                  deletion:
+                    default: Delete
+                    description: Handling of the object in Consul when this resource is deleted.
+                    enum:
+                    - Delete
+                    - Retain
+                    type: string
+                  repairSeconds:
+                    default: 30
+                    description: Seconds between two looks whether somebody changed it in Consul.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 1.0
+                    type: integer
+                  takeOver:
+                    default: false
+                    description: |-
+                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
+                      left alone and the condition Ready says so.
+                    type: boolean
+                type: object
+              cluster:
+                description: Cluster.
+                properties:
+                  address:
+                    description: URL of an agent of another cluster, such as `http://consul.example:8500`.
+                    nullable: true
+                    pattern: ^https?://[^/\s]+$
+                    type: string
+                  name:
+                    description: Name of a `ConsulCluster` in the same namespace.
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  token:
+                    description: ACL token. Defaults to the management token of the `ConsulCluster`.
+                    nullable: true
+                    properties:
+                      key:
+                        description: Key in it.
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the Secret.
+                        minLength: 1
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
+                type: object
+                x-kubernetes-validations:
+                - message: spec.cluster needs one of name (of a ConsulCluster in this namespace) and address
+                  rule: has(self.name) != has(self.address)
+                - message: spec.cluster.name cannot be changed
+                  rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
+              config:
+                description: Settings of the type, as in the documentation of Consul.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              description:
+                description: Description.
+                type: string
+              displayName:
+                description: Name in the web UI.
+                type: string
+              maxTokenTTL:
+                description: Lifetime of its tokens, such as `1h`. Unlimited by default.
+                nullable: true
+                type: string
+              name:
+                description: Name in Consul. Defaults to the name of this object.
+                nullable: true
+                pattern: ^[A-Za-z0-9_-]{1,128}$
+                type: string
+              tokenLocality:
+                description: Datacenters in which its tokens are valid. Defaults to `local`.
+                nullable: true
+                pattern: ^(local|global)$
+                type: string
+              type:
+                description: Type.
+                enum:
+                - kubernetes
+                - jwt
+                - oidc
+                - aws-iam
+                type: string
+              valueFrom:
+                description: 'Source of the credential in the settings: `ServiceAccountJWT` for `kubernetes`, `OIDCClientSecret` for `oidc`.'
+                nullable: true
+                properties:
+                  configMap:
+                    description: An entry of a ConfigMap.
+                    nullable: true
+                    properties:
+                      key:
+                        description: Key in it.
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the Secret.
+                        minLength: 1
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
+                  secret:
+                    description: An entry of a Secret.
+                    nullable: true
+                    properties:
+                      key:
+                        description: Key in it.
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the Secret.
+                        minLength: 1
+                        type: string
+                    required:
+                    - key
+                    - name
+                    type: object
+                type: object
+                x-kubernetes-validations:
+                - message: spec.valueFrom needs one of secret and configMap
+                  rule: has(self.secret) != has(self.configMap)
+            required:
+            - cluster
+            - config
+            - type
+            type: object
+            x-kubernetes-validations:
+            - message: spec.name cannot be changed; make another ConsulACLAuthMethod
+              rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
+            - message: spec.type cannot be changed; make another ConsulACLAuthMethod
+              rule: self.type == oldSelf.type
+          status:
+            description: Status of an object in Consul.
+            nullable: true
+            properties:
+              conditions:
+                default: []
+                description: Condition Ready.
+                items:
+                  description: Condition in the standard Kubernetes format.
+                  properties:
+                    lastTransitionTime:
+                      default: ''
+                      description: Time of the last status change, in RFC 3339 format.
+                      type: string
+                    message:
+                      description: Message that explains the reason.
+                      type: string
+                    observedGeneration:
+                      default: 0
+                      description: Generation of the spec that this condition describes.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: Reason, as a single word.
+                      type: string
+                    status:
+                      description: '`True`, `False` or `Unknown`.'
+                      type: string
+                    type:
+                      description: Type of the condition.
+                      type: string
+                  required:
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+              id:
+                description: Consul's id of the object, where it has one.
+                type: string
+              modifyIndex:
+                default: 0
+                description: Consul's index of our last write; another one there means that somebody else wrote.
+                format: uint64
+                minimum: 0.0
+                type: integer
+              observedGeneration:
+                default: 0
+                description: The generation of the spec that Consul has.
+                format: int64
+                type: integer
+            type: object
+        required:
+        - spec
+        title: ConsulACLAuthMethod
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
