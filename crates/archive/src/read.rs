@@ -44,9 +44,16 @@ pub fn read(input: impl Read) -> Result<Opened, ArchiveError> {
 /// Converts a config entry from Consul's format.
 ///
 /// # Errors
-/// Describes the invalid field.
+/// Describes the invalid or unknown field.
 pub fn read_entry(json: &model::Json) -> Result<model::ConfigEntry, String> {
-    config::read_entry(json).map(|parsed| parsed.entry).map_err(|error| error.to_string())
+    let parsed = config::read_entry(json).map_err(|error| error.to_string())?;
+    if !parsed.unknown_keys.is_empty() {
+        let fields = parsed.unknown_keys.join(", ");
+        return Err(format!(
+            "unknown fields would be lost: {fields}; remove them in Consul, and save another snapshot"
+        ));
+    }
+    Ok(parsed.entry)
 }
 
 /// Verifies the checksums of an archive and returns its metadata, even if the state cannot be used.

@@ -26,6 +26,8 @@ pub(super) struct ConnectCaParts {
     ca: MeshCa,
     /// Certificates with their private keys.
     keys: Vec<(String, String)>,
+    /// Certificates of a secondary datacenter with their private keys.
+    intermediate_keys: Vec<(String, String)>,
     is_foreign: bool,
 }
 
@@ -40,7 +42,13 @@ impl ConnectCaParts {
                 }
                 self.ca.roots.push(root);
             }
-            14 => self.keys.push((record.get("RootCert").text(), record.get("PrivateKey").text())),
+            14 => {
+                let key = record.get("PrivateKey").text();
+                match record.get("IntermediateCert").text() {
+                    certificate if certificate.is_empty() => self.keys.push((record.get("RootCert").text(), key)),
+                    certificate => self.intermediate_keys.push((certificate, key)),
+                }
+            }
             _ => {
                 self.ca.cluster_id = record.get("ClusterID").text();
                 self.ca.config = record.get("Config").json();
@@ -55,22 +63,33 @@ impl ConnectCaParts {
         Ok(RecordHandling::Taken)
     }
 
-    /// Writes the Connect CA to its table if it is complete.
-    pub(super) fn insert_into(mut self, draft: &mut Draft) {
+    /// Writes the Connect CA to its table if it is complete. Returns false if one of the built-in provider is not.
+    pub(super) fn insert_into(mut self, draft: &mut Draft) -> bool {
         let index = |name: &str| draft.tables.indexes.get(&key([name])).copied();
         self.ca.roots_index = index(ROOTS_INDEX).unwrap_or(self.ca.modify_index);
         let highest = self.ca.roots.iter().map(|root| root.serial_number).max().unwrap_or(0);
         self.ca.last_serial = index(SERIAL_INDEX).unwrap_or(0).max(highest);
         // The active root comes first.
         self.ca.roots.sort_by_key(|root| !root.active);
-        let Some(active) = self.ca.active_root() else { return };
-        let same = |pem: &str| pem.trim() == active.root_cert.trim();
-        let Some((_, private_key)) = self.keys.iter().find(|(certificate, _)| same(certificate)) else { return };
-        if self.is_foreign || private_key.is_empty() || self.ca.cluster_id.is_empty() {
-            return;
+        let Some(active) = self.ca.roots.first_mut().filter(|root| root.active && !self.is_foreign) else {
+            return true;
+        };
+        let key_of = |keys: &[(String, String)], pem: &str| {
+            keys.iter().find(|(certificate, _)| certificate.trim() == pem.trim()).map(|(_, key)| key.clone())
+        };
+        // In a secondary datacenter, Consul appends the certificate that signs to the chain of the root.
+        let last = active.intermediate_certs.iter().flatten().last();
+        if let Some(key) = last.and_then(|pem| key_of(&self.intermediate_keys, pem)) {
+            self.ca.intermediate_cert = active.intermediate_certs.as_mut().and_then(Vec::pop).unwrap_or_default();
+            self.ca.private_key = key;
+        } else {
+            self.ca.private_key = key_of(&self.keys, &active.root_cert).unwrap_or_default();
         }
-        self.ca.private_key.clone_from(private_key);
-        draft.insert_mesh_ca(Arc::new(self.ca));
+        let is_complete = !self.ca.private_key.is_empty() && !self.ca.cluster_id.is_empty();
+        if is_complete {
+            draft.insert_mesh_ca(Arc::new(self.ca));
+        }
+        is_complete
     }
 }
 

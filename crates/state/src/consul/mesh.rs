@@ -1,12 +1,13 @@
 //! Intentions and config entries. Timestamps of intentions are bytes, and the API returns them as text.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use model::{Intention, Json};
+use model::{Intention, Json, VirtualIps};
 
 use super::value::{Reader, Value, invalid};
-use super::{EntryReader, RecordHandling};
+use super::{EntryReader, RecordHandling, refuse_tenancy};
 use crate::tables::Draft;
 
 pub(super) fn intention(draft: &mut Draft, record: &Value) -> io::Result<()> {
@@ -18,19 +19,63 @@ pub(super) fn intention(draft: &mut Draft, record: &Value) -> io::Result<()> {
     Ok(())
 }
 
+/// Converts the virtual addresses of a service. `IP` is the offset in 240.0.0.0/4, with 4 or 16 bytes.
+pub(super) fn virtual_address(draft: &mut Draft, record: &Value) -> io::Result<RecordHandling> {
+    let service = record.get("Service");
+    if !service.get("Peer").bytes().is_empty() {
+        return Ok(RecordHandling::LeftOutAs("ServiceVirtualIP (imported from a peer)"));
+    }
+    // Before version 1.13, the name is not nested.
+    let names = [service.get("ServiceName").get("Name"), service.get("Name")];
+    let name = names.into_iter().map(Value::text).find(|name| !name.is_empty());
+    let (Some(name), Some(offset)) = (name, record.get("IP").bytes().last_chunk()) else {
+        return Err(invalid("a virtual address has no service or no address"));
+    };
+    let allocated = Some(Ipv4Addr::from(0xF000_0000 | u32::from_be_bytes(*offset)));
+    let manual = record.get("ManualIPs").parse::<Option<_>>()?.unwrap_or_default();
+    draft.insert_virtual_ips(VirtualIps { service: name.as_str().into(), allocated, manual });
+    Ok(RecordHandling::Taken)
+}
+
+/// Replaces the binary timestamps in a config entry with their text, or removes them if they are zero.
+fn times_to_text(value: &mut Value) {
+    const TIMES: [&[u8]; 3] = [b"LastTransitionTime", b"LegacyCreateTime", b"LegacyUpdateTime"];
+    match value {
+        Value::List(list) => list.iter_mut().for_each(times_to_text),
+        Value::Map(fields) => {
+            for (name, field) in fields {
+                if TIMES.contains(&name.as_slice()) && matches!(field.bytes().first(), Some(1 | 2)) {
+                    *field = field.time().map_or(Value::Nil, |time| Value::Bytes(time.to_rfc3339().into_bytes()));
+                }
+                times_to_text(field);
+            }
+        }
+        _ => {}
+    }
+}
+
 /// Converts a config entry. The record is a byte string with two values: the kind, and a map whose `Entry` is either a
 /// map or, for some kinds, a byte string that contains one.
 pub(super) fn config_entry(draft: &mut Draft, record: &Value, read_entry: EntryReader) -> io::Result<RecordHandling> {
     let mut reader = Reader::new(record.bytes());
-    let _kind = reader.value()?;
+    let kind = reader.value()?.text();
+    if kind == "bound-api-gateway" {
+        // Consul derives it from the gateway and its routes.
+        return Ok(RecordHandling::LeftOutAs("ConfigEntry (bound-api-gateway)"));
+    }
     let request = reader.value()?;
-    let fields = match request.get("Entry") {
+    let mut fields = match request.get("Entry") {
         Value::Bytes(bytes) => Reader::new(&**bytes).value()?,
         fields => fields.clone(),
     };
+    refuse_tenancy(&fields)?;
+    times_to_text(&mut fields);
     let Json::Object(mut json) = fields.json() else { return Err(invalid("a config entry is not a map")) };
     json.retain(|_, value| !value.is_null());
-    let mut entry = read_entry(&json.into()).map_err(invalid)?;
+    // Some kinds do not store their kind.
+    json.insert("Kind".to_owned(), kind.as_str().into());
+    let named = |cause| invalid(format!("config entry {kind} {:?}: {cause}", fields.get("Name").text()));
+    let mut entry = read_entry(&json.into()).map_err(named)?;
     entry.create_index = fields.get("CreateIndex").number();
     entry.modify_index = fields.get("ModifyIndex").number();
     draft.insert_config_entry(Arc::new(entry));

@@ -1,9 +1,9 @@
-//! Import of the state of a Consul 1.8 server from the `state.bin` file of its snapshot archive, for migrations to
-//! Concord.
+//! Import of the state of a Consul server from the `state.bin` file of its snapshot archive, for migrations to Concord.
 //!
 //! The format was determined from archives of Consul servers. It consists of a MessagePack map with `LastIndex`,
 //! followed by records until the end of the file. Each record has a type byte and a MessagePack value. To import
-//! another table, add a function for its type here. Unsupported records are skipped and counted.
+//! another table, add a function for its type here. Unsupported records are skipped and counted. A record that
+//! would be merged with another one is an error.
 
 mod acl;
 mod catalog;
@@ -13,6 +13,8 @@ mod kv;
 mod mesh;
 mod query;
 mod session;
+#[cfg(test)]
+mod tests;
 mod value;
 
 use std::io::Read;
@@ -21,7 +23,7 @@ use std::sync::Arc;
 use model::{ConfigEntry, Json};
 
 use self::connect_ca::ConnectCaParts;
-use self::value::{Reader, Value};
+use self::value::{Reader, Value, invalid};
 use crate::inventory::{Inventory, SnapshotError};
 use crate::tables::Draft;
 
@@ -29,6 +31,8 @@ use crate::tables::Draft;
 enum RecordHandling {
     Taken,
     LeftOut,
+    /// Skipped, and counted under this name, because other records of its type are imported.
+    LeftOutAs(&'static str),
 }
 
 /// Converts the fields of a config entry, with durations in nanoseconds and all empty fields, to the stored format. The
@@ -54,25 +58,54 @@ pub(crate) fn read(
     while let Some(kind) = reader.next_byte()? {
         let foreign = |source| SnapshotError::Foreign { number, kind, source };
         let record = reader.value().map_err(foreign)?;
+        refuse_tenancy(&record).map_err(foreign)?;
         let fate = match kind {
             13..=15 => authority.take(kind, &record).map_err(foreign)?,
             22 => mesh::config_entry(&mut draft, &record, read_entry).map_err(foreign)?,
             _ => read_record(&mut draft, kind, &record).map_err(foreign)?,
         };
-        inventory.note(name(kind), reader.count, matches!(fate, RecordHandling::LeftOut));
+        match fate {
+            RecordHandling::Taken => inventory.note(name(kind), reader.count, false),
+            RecordHandling::LeftOut => inventory.note(name(kind), reader.count, true),
+            RecordHandling::LeftOutAs(name) => inventory.note(name, reader.count, true),
+        }
         reader.restart();
         number += 1;
     }
-    authority.insert_into(&mut draft);
+    if !authority.insert_into(&mut draft) {
+        inventory.note("ConnectCA without its private key", 0, true);
+    }
     draft.sort_tombstones();
     draft.add_missing_virtual_addresses();
     Ok(draft)
 }
 
+/// Refuses data of another namespace or partition of Consul Enterprise, which would be merged with that of `default`.
+fn refuse_tenancy(record: &Value) -> std::io::Result<()> {
+    for field in ["Namespace", "Partition"] {
+        let name = record.get(field).text();
+        if !name.is_empty() && !name.eq_ignore_ascii_case("default") {
+            return Err(invalid(format!(
+                "it belongs to the {} {name:?}, and Concord only has \"default\": move or delete that data in Consul, and \
+                 save another snapshot",
+                field.to_lowercase()
+            )));
+        }
+    }
+    let parts = ["EnterpriseMeta", "Service", "ServiceName", "Check"].map(|part| record.get(part));
+    parts.into_iter().filter(|part| !part.is_nil()).try_for_each(refuse_tenancy)
+}
+
 fn read_record(draft: &mut Draft, kind: u8, record: &Value) -> std::io::Result<RecordHandling> {
     match kind {
+        0 if [record, record.get("Service"), record.get("Check")]
+            .iter()
+            .any(|it| !it.get("PeerName").bytes().is_empty()) =>
+        {
+            return Ok(RecordHandling::LeftOutAs("Register (imported from a peer)"));
+        }
         0 => catalog::register(draft, record)?,
-        2 => kv::entry(draft, record),
+        2 => kv::entry(draft, record)?,
         3 => session::session(draft, record)?,
         5 => kv::tombstone(draft, record),
         6 => coordinate::batch(draft, record)?,
@@ -85,8 +118,9 @@ fn read_record(draft: &mut Draft, kind: u8, record: &Value) -> std::io::Result<R
         23 => acl::role(draft, record)?,
         25 => acl::binding_rule(draft, record)?,
         27 => acl::auth_method(draft, record)?,
-        // Incomplete chunked writes of Consul's Raft log. Consul discards them as well.
-        29 => {}
+        32 => return mesh::virtual_address(draft, record),
+        // Incomplete chunked writes of Consul's Raft log, which Consul discards as well, and unused virtual addresses.
+        29 | 33 => {}
         _ => return Ok(RecordHandling::LeftOut),
     }
     Ok(RecordHandling::Taken)
@@ -118,6 +152,15 @@ fn name(kind: u8) -> &'static str {
         29 => "ChunkingState",
         30 => "FederationState",
         31 => "SystemMetadata",
+        32 => "ServiceVirtualIP",
+        33 => "FreeVirtualIP",
+        35 => "Peering",
+        38 => "PeeringTrustBundle",
+        40 => "PeeringSecrets",
+        42 => "Resource",
+        45 | 173 => "FeatureGates",
+        65 => "Namespace",
+        69 => "Partition",
         _ => "Unknown",
     }
 }

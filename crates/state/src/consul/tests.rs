@@ -1,0 +1,92 @@
+//! Tests with records of Consul 1.9 and later. They are written by hand, in the layout of those of Consul 1.8.
+
+use serde_json::json;
+
+use super::*;
+
+/// Stands in for a timestamp in Go's binary format, which JSON cannot hold. It has the same length.
+const TIME: &str = "a-binary-time-1";
+
+fn encode(value: &Json) -> Vec<u8> {
+    let mut bytes = rmp_serde::to_vec_named(value).unwrap();
+    if let Some(at) = bytes.windows(TIME.len()).position(|window| window == TIME.as_bytes()) {
+        bytes[at..at + TIME.len()].copy_from_slice(b"\x01\0\0\0\x0e\xe2\x95\x39\x2d\x22\xb3\x56\x5d\0\0");
+    }
+    bytes
+}
+
+fn record(kind: u8, value: &Json) -> Vec<u8> {
+    [vec![kind], encode(value)].concat()
+}
+
+fn entry(kind: &str, fields: &Json) -> Vec<u8> {
+    let mut bytes = vec![22];
+    rmp::encode::write_bin(&mut bytes, &[encode(&json!(kind)), encode(&json!({"Entry": fields}))].concat()).unwrap();
+    bytes
+}
+
+fn import(records: &[Vec<u8>]) -> Result<(Draft, Vec<&'static str>), String> {
+    let read_entry: EntryReader = |json| {
+        let kind = serde_json::from_value(json["Kind"].clone()).map_err(|error| error.to_string())?;
+        let fields = json.as_object().cloned().unwrap_or_default();
+        Ok(ConfigEntry { kind, name: "name".to_owned(), fields, create_index: 0, modify_index: 0 })
+    };
+    let (bytes, mut inventory) = ([encode(&json!({"LastIndex": 9})), records.concat()].concat(), Inventory::default());
+    let draft = read(&*bytes, &mut inventory, read_entry).map_err(|error| error.to_string())?;
+    Ok((draft, inventory.rows.into_iter().filter(|(_, row)| row.is_left_out).map(|(name, _)| name).collect()))
+}
+
+#[test]
+fn data_that_would_be_merged_is_refused() {
+    let key = |namespace: &str| record(2, &json!({"Key": "a", "Namespace": namespace}));
+    assert!(import(&[key("default")]).is_ok());
+    for (records, part) in [
+        (vec![key("default"), key("team")], "the namespace \"team\""),
+        (vec![key(""), key("")], "exists twice"),
+        (vec![record(0, &json!({"Node": "n", "Service": {"Service": "web", "Partition": "p"}}))], "the partition"),
+        (vec![record(17, &json!({"AccessorID": "a", "EnterpriseMeta": {"Namespace": "team"}}))], "the namespace"),
+        (vec![entry("service-defaults", &json!({"Name": "web", "Namespace": "team"}))], "the namespace"),
+    ] {
+        let error = import(&records).err().expect(part);
+        assert!(error.contains(part), "{error}");
+    }
+}
+
+#[test]
+fn data_of_peers_does_not_become_local() {
+    let imported = record(0, &json!({"Node": "n", "PeerName": "west", "Service": {"ID": "web", "Service": "web"}}));
+    let (draft, left_out) = import(&[imported, record(35, &json!(""))]).unwrap();
+    assert_eq!((draft.tables.nodes.len(), draft.tables.services.len()), (0, 0));
+    assert_eq!(left_out, ["Peering", "Register (imported from a peer)"]);
+}
+
+#[test]
+fn newer_config_entries_are_read() {
+    let route = json!({"Name": "r", "Status": {"Conditions": [{"LastTransitionTime": TIME}]}});
+    let records = [entry("mesh", &json!({})), entry("http-route", &route), entry("bound-api-gateway", &json!({}))];
+    let (draft, left_out) = import(&records).unwrap();
+    let entries: Vec<_> = draft.tables.config_entries.iter().collect();
+    assert_eq!(entries[0].fields["Status"]["Conditions"][0]["LastTransitionTime"], "2026-11-22T19:27:41.582178397Z");
+    assert_eq!((entries[1].kind.as_str(), left_out), ("mesh", vec!["ConfigEntry (bound-api-gateway)"]));
+}
+
+#[test]
+fn virtual_addresses_and_indexes_are_kept() {
+    let address = json!({"Service": {"ServiceName": {"Name": "web"}}, "IP": "\0\0\0\x07", "ManualIPs": ["10.0.0.1"]});
+    let index = json!({"Key": "peer.~:service.web", "Value": 8});
+    let (draft, _) = import(&[record(32, &address), record(16, &index)]).unwrap();
+    let addresses = draft.tables.virtual_ips_of("web").unwrap();
+    assert_eq!((addresses.allocated, addresses.manual.len()), (Some([240, 0, 0, 7].into()), 1));
+    assert_eq!(draft.tables.indexes.get(&crate::tables::service_key("web")), Some(&8));
+}
+
+#[test]
+fn the_ca_of_a_secondary_datacenter_is_kept_or_reported() {
+    let root = record(13, &json!({"ID": "r", "Active": true, "RootCert": "root", "IntermediateCerts": ["own"]}));
+    let config = record(15, &json!({"ClusterID": "c", "Provider": "consul"}));
+    let key = record(14, &json!({"IntermediateCert": "own", "PrivateKey": "key"}));
+    let (draft, left_out) = import(&[root.clone(), key, config.clone()]).unwrap();
+    let ca = draft.tables.mesh_ca.iter().next().unwrap();
+    assert_eq!((&*ca.intermediate_cert, &*ca.private_key, left_out.len()), ("own", "key", 0));
+    assert_eq!(import(&[root, config]).unwrap().1, ["ConnectCA without its private key"]);
+}
