@@ -13,15 +13,19 @@ use server::peering::{
 };
 use server::request::{ErrorKind, RequestError, Response};
 use state::{Command, Outcome, View};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use uuid::Uuid;
 
+use crate::peering::{dial, limits};
 use crate::server::Server;
 
 /// Number of attempts to apply a change while the peering is changed concurrently.
 const TRIES: u32 = 8;
 
 const CHANGING: &str = "the peering was changed concurrently; try again";
+
+const WRONG_SECRET: &str =
+    "the secret of the peering is wrong: generate a new token, and establish the peering with it";
 
 /// Last contact to each cluster that dials this one, by peering ID.
 #[derive(Debug, Default)]
@@ -51,9 +55,17 @@ impl Server {
                 Ok(Response::Json(json.into()))
             }
             PeeringRequest::Establish { name, meta, token } => {
-                let establish = |view: &View| {
-                    let command = peering::establish(view, name, meta, token, self.local_facts());
-                    command.map(|command| (command, ()))
+                let prepare = |view: &View| peering::establish(view, name, meta, token, self.local_facts());
+                let first = prepare(&self.raft.reader().view()).map_err(ProposeError::Failed)?;
+                let accepted = replacement(&first);
+                if let Some(peering) = accepted {
+                    confirm(peering).await.map_err(ProposeError::Failed)?;
+                }
+                let establish = |view: &View| match prepare(view)? {
+                    command if replacement(&command).map(|it| &it.secret) == accepted.map(|it| &it.secret) => {
+                        Ok((command, ()))
+                    }
+                    _ => Err(RequestError::new(ErrorKind::Failed, CHANGING)),
                 };
                 self.write_peering(establish).await.map(|()| Response::Done)
             }
@@ -128,9 +140,7 @@ impl Server {
                     Admission::Refused => {
                         let peer = &known.name;
                         tracing::warn!(target: "agent::peering", peer, "rejected a peering message: invalid secret");
-                        let text = "the secret of the peering is wrong: generate a new token, and establish the peering \
-                                    with it";
-                        return Ok(Err(PeerReply::Failed(text.to_owned())));
+                        return Ok(Err(PeerReply::Failed(WRONG_SECRET.to_owned())));
                     }
                 }
             };
@@ -218,6 +228,28 @@ impl Server {
         }
         Err(failed(CHANGING))
     }
+}
+
+/// Returns the peering of a command from [`peering::establish`] if it replaces one that has worked.
+fn replacement(command: &Command) -> Option<&Peering> {
+    match command {
+        Command::PutPeering(put) if put.peering.state == PeeringState::Active => Some(&put.peering),
+        _ => None,
+    }
+}
+
+/// Presents the secrets of a peering to the other cluster, which alone knows whether the token is still valid.
+async fn confirm(peering: &Peering) -> Result<(), RequestError> {
+    let ask = async { dial::connect(peering).await?.send(PeerMessage::Versions).await };
+    let used = || (ErrorKind::Denied, "the token was already used or replaced: generate a new one".to_owned());
+    let (kind, cause) = match timeout(limits::CONFIRM_TIMEOUT, Box::pin(ask)).await {
+        Ok(Ok(PeerReply::Versions(_))) => return Ok(()),
+        Ok(Ok(PeerReply::Terminated)) => used(),
+        Ok(Ok(PeerReply::Failed(cause))) if cause == WRONG_SECRET => used(),
+        Ok(Ok(PeerReply::Failed(cause)) | Err(cause)) => (ErrorKind::Failed, format!("{cause}; try again")),
+        Ok(Ok(_)) | Err(_) => (ErrorKind::Failed, "no valid response from the other cluster; try again".to_owned()),
+    };
+    Err(RequestError::new(kind, format!("the peering {:?} is unchanged: {cause}", peering.name)))
 }
 
 fn failed(text: impl Into<String>) -> ProposeError {

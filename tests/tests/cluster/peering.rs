@@ -244,3 +244,23 @@ fn commands_peer_two_clusters_and_delete_the_peering() {
     assert_eq!(deleted, "Successfully submitted peering connection, west, for deletion\n");
     wait_for_state(&one, "east", "TERMINATED");
 }
+
+#[test]
+fn only_the_latest_token_replaces_a_working_link() {
+    let one = Agent::server(&Program::ours(), &["-datacenter=dc1", "-node=a", MESH]);
+    let other = Agent::server(&Program::ours(), &["-datacenter=dc2", "-node=b", MESH]);
+    let status = |name: &str, token: &str| {
+        let body = json!({"PeerName": name, "PeeringToken": token}).to_string();
+        other.request("POST", "/v1/peering/establish", body.as_bytes()).expect("an answer").status
+    };
+    let used = token(&one, "east");
+    assert_eq!(status("west", &used), 200);
+    wait_for_state(&other, "west", "ACTIVE");
+    let (replaced, latest) = (token(&one, "east"), token(&one, "east"));
+    assert_eq!((status("west", &replaced), status("again", &latest)), (403, 403));
+    assert_eq!(status("west", &latest), 200);
+    assert_eq!((status("west", &used), status("west", &latest)), (403, 403));
+    register(&one, "web", "passing");
+    export(&one, &["web"], "east");
+    wait_for_rows(&other, "/v1/health/service/web?peer=west", 1);
+}

@@ -31,3 +31,6 @@ pub const DELETION_NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval of the leader's checks for silent peers.
 pub const SILENCE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Timeout for the other cluster to accept a token that replaces a working one.
+pub const CONFIRM_TIMEOUT: Duration = Duration::from_secs(20);

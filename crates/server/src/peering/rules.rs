@@ -1,6 +1,7 @@
 //! Validation of peering changes, and creation of their commands.
 
-use model::{Peering, PeeringState, TextMap, Timestamp, Token, validate_meta};
+use model::digest::sha256;
+use model::{Peering, PeeringState, TextMap, Timestamp, Token, hex, validate_meta};
 use state::{Command, DeletePeering, PutPeering, View};
 
 use super::token::{PeeringToken, Remote};
@@ -90,7 +91,8 @@ pub fn server_name(datacenter: &str, trust_domain: &str) -> String {
     format!("server.{datacenter}.peering.{trust_domain}")
 }
 
-/// Returns the command that establishes a peering with the token of another cluster.
+/// Returns the command that establishes a peering with the token of another cluster. If it replaces one that has worked,
+/// the new one is active, and the other cluster must accept it before the command is proposed.
 ///
 /// # Errors
 /// Returns an error if the request is invalid.
@@ -109,24 +111,34 @@ pub fn establish(view: &View, name: &str, meta: &TextMap, token: &str, local: Lo
         let text = format!("the peering token was already used for the peering {:?}: generate a new one", used.name);
         return Err(RequestError::new(ErrorKind::Denied, text));
     }
+    let is_linked = |it: &Peering| it.peer_id == token.peer_id && it.name != name && !it.state.is_over();
+    if let Some(linked) = view.peerings().find(|peering| is_linked(peering)) {
+        let text = format!("the peering token belongs to the peering {:?}: use this name, or delete it", linked.name);
+        return Err(RequestError::new(ErrorKind::Denied, text));
+    }
     let before = existing(view, name)?;
     if before.is_some_and(|before| !before.is_dialer()) {
         return Err(invalid(format!(
             "a token was generated for the peering {name:?} here: delete the peering to establish it with another token"
         )));
     }
+    // The secret that replaces a working one is the same for each attempt, in case the other cluster has accepted it
+    // and this one could not store it.
+    let working = before.filter(|before| before.state != PeeringState::Establishing);
+    let next = |it: &Peering| hex(sha256([it.secret.secret(), &token.establishment_secret].concat()));
+    let secret = Token::new(working.map_or(local.new_secret, next));
     let peering = Peering {
         id: before.map_or(local.new_id, |before| before.id.clone()),
         name: name.to_owned(),
         meta: meta.clone(),
-        state: PeeringState::Establishing,
+        state: if working.is_some() { PeeringState::Active } else { PeeringState::Establishing },
         peer_ca_pems: token.ca.clone(),
         peer_server_addresses: token.addresses().to_vec(),
         peer_server_name: token.server_name,
         peer_id: token.peer_id,
         peer_datacenter: token.remote.datacenter,
         establishment_secret: Token::new(token.establishment_secret),
-        secret: Token::new(local.new_secret),
+        secret,
         ..Peering::default()
     };
     Ok(put(view, peering))
