@@ -21,6 +21,8 @@ pub struct ServerReport {
     pub failure_tolerance: Option<u64>,
     /// All datacenters that the server knows, including its own.
     pub datacenters: Vec<DatacenterStatus>,
+    /// Messages about the servers that have started with damaged files.
+    pub repairs: Vec<String>,
 }
 
 /// Returns the status of the servers from the first address that responds.
@@ -45,7 +47,12 @@ async fn fetch_report(address: &str, token: &Token) -> Option<ServerReport> {
     let health = reply.and_then(|reply| serde_json::from_slice::<AutopilotHealth>(&reply.body).ok());
     let members = client.members(true).await.unwrap_or_default();
     let failure_tolerance = health.map(|health| health.failure_tolerance);
-    Some(ServerReport { raft, failure_tolerance, datacenters: datacenters(&members) })
+    let is_ours =
+        |it: &&AgentMember| raft.servers.iter().any(|server| it.tags.get("id").is_some_and(|id| *id == *server.id));
+    let repair =
+        |it: &AgentMember| Some(format!("{} found damaged Raft files at {}", it.name, it.tags.get("repaired")?));
+    let repairs = members.iter().filter(is_ours).filter_map(repair).collect();
+    Some(ServerReport { raft, failure_tolerance, repairs, datacenters: datacenters(&members) })
 }
 
 /// Returns the datacenters of the members of the WAN pool, sorted by name.

@@ -24,6 +24,8 @@ pub enum Reason {
     Stalled,
     /// A server was restarted.
     ServerRestarted,
+    /// A server has set damaged Raft files aside.
+    ServerRepaired,
     /// Leadership was transferred on request.
     LeadershipTransferred,
     /// A server leaves the cluster, because the number of servers was reduced.
@@ -56,6 +58,7 @@ pub const REASONS: &[(Reason, EventType)] = &[
     (Reason::QuorumLost, EventType::Warning),
     (Reason::Stalled, EventType::Warning),
     (Reason::ServerRestarted, EventType::Normal),
+    (Reason::ServerRepaired, EventType::Warning),
     (Reason::LeadershipTransferred, EventType::Normal),
     (Reason::ServerLeaves, EventType::Normal),
     (Reason::PeerRemoved, EventType::Normal),

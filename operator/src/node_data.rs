@@ -18,7 +18,11 @@ pub fn take_over(dir: &Path, created: &str, valid_since: &str) -> Result<(), Err
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         other => Some(other?),
     };
-    if before.is_some_and(|before| *before < *valid_since) {
+    if before.as_deref() == Some(created) && created >= valid_since {
+        return Ok(());
+    }
+    // A mark that is empty, cut or zeroed is not an early time.
+    if before.is_some_and(|before| before.ends_with('Z') && *before < *valid_since) {
         for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
             match entry.file_type()?.is_dir() {
@@ -49,6 +53,9 @@ mod tests {
         start(FIRST, FIRST);
         // The cluster was recreated in a namespace that retains earlier data.
         start(SECOND, FIRST);
+        start(SECOND, SECOND);
+        // The write of the mark was interrupted.
+        std::fs::write(dir.path().join(MARK), "").expect("written");
         start(SECOND, SECOND);
         assert!(service.exists());
         start("2026-12-21T10:00:00Z", "2026-12-21T10:00:00Z");

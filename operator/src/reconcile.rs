@@ -85,6 +85,7 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
             Box::pin(gossip_rotation::advance(context, cluster, &consul, &stored, request.as_ref(), &mut decided))
                 .await?;
             remove_departed(context, cluster, &consul, &observed).await;
+            report_repairs(context, cluster, &observed).await;
         }
         outcome.gossip_since = stored.material.gossip.as_ref().map(|keys| keys.since.clone());
     }
@@ -162,6 +163,15 @@ async fn client_data(context: &Context, input: &Input<'_>) -> Option<Result<(), 
         )),
         _ => Ok(()),
     })
+}
+
+/// Publishes an event for each server that has started with damaged files.
+async fn report_repairs(context: &Context, cluster: &ConsulCluster, observed: &Observed) {
+    let known = context.stored_messages("repairs", cluster);
+    for note in observed.repairs.iter().filter(|note| !known.contains(note)) {
+        context.publish(cluster, Reason::ServerRepaired, note).await;
+        context.remember("repairs", cluster, observed.repairs.clone());
+    }
 }
 
 /// Removes the client agents of deleted nodes from the cluster. Each must be found twice, because its pod may be

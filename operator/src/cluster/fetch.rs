@@ -45,6 +45,8 @@ pub struct Observed {
     pub failure_tolerance: Option<u64>,
     /// All datacenters that the servers know, including their own.
     pub datacenters: Vec<DatacenterStatus>,
+    /// Messages about the servers that have started with damaged files.
+    pub repairs: Vec<String>,
     /// Creation time of the namespace.
     pub namespace_created: String,
 }
@@ -184,6 +186,7 @@ pub async fn fetch(client: &Client, ids: &KnownIds, names: &Names, token: &Token
         dns_address: dns.and_then(|service| service.spec?.cluster_ip).filter(|address| !address.is_empty()),
         failure_tolerance: report.as_ref().and_then(|report| report.failure_tolerance),
         datacenters: report.as_ref().map(|report| report.datacenters.clone()).unwrap_or_default(),
+        repairs: report.as_ref().map(|report| report.repairs.clone()).unwrap_or_default(),
         raft: report.map(|report| report.raft),
         namespace_created: home.metadata.creation_timestamp.map(|time| time.0.to_string()).unwrap_or_default(),
     })

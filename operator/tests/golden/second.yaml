@@ -478,6 +478,14 @@ spec:
         cluster: consul
       annotations:
         summary: 'A server is not healthy: one more failure may stop the cluster.'
+    - alert: ConsulStateDiverged
+      expr: max(consul_raft_state_diverged{namespace="prod",service="consul-server"}) > 0
+      for: 1m
+      labels:
+        severity: critical
+        cluster: consul
+      annotations:
+        summary: The states of the servers differ. The log of the leader names the server to replace.
     - alert: ConsulCertificateExpires
       expr: min(consul_agent_tls_cert_expiry{namespace="prod",service="consul-server"}) < 7 * 24 * 3600
       for: 1h

@@ -66,6 +66,11 @@ pub fn rules(names: &Names) -> Value {
                 "10m", "warning", "A server is not healthy: one more failure may stop the cluster.",
             ),
             rule(
+                "ConsulStateDiverged",
+                format!("max(consul_raft_state_diverged{{{selector}}}) > 0"),
+                "1m", "critical", "The states of the servers differ. The log of the leader names the server to replace.",
+            ),
+            rule(
                 "ConsulCertificateExpires",
                 format!("min(consul_agent_tls_cert_expiry{{{selector}}}) < 7 * 24 * 3600"),
                 "1h", "warning", "A certificate ends within a week and was not renewed.",
