@@ -97,8 +97,12 @@ impl PidFile {
     /// Writes the PID file. This happens only after the agent has started, so that a second agent that fails to start
     /// does not overwrite the file of the first one.
     fn write(path: &Path) -> anyhow::Result<Self> {
-        std::fs::write(path, std::process::id().to_string())
-            .with_context(|| format!("cannot write the process ID to {}", path.display()))?;
+        match std::fs::write(path, std::process::id().to_string()) {
+            Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {
+                tracing::error!(target: "agent::agent", path = %path.display(), %error, "cannot write the process ID");
+            }
+            written => written.with_context(|| format!("cannot write the process ID to {}", path.display()))?,
+        }
         Ok(Self(path.to_owned()))
     }
 }

@@ -102,7 +102,7 @@ pub async fn request_auto_config(config: &Config, tls: &AgentTls, token: Token) 
 
 /// Reads the result of an earlier run if its certificate is still valid.
 fn read(path: &Path) -> Option<AutoConfigResult> {
-    let issued: AutoConfigResult = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
+    let issued: AutoConfigResult = tokens::read(path).ok()??;
     issued.signed().ok().filter(|signed| signed.ends > SystemTime::now())?;
     Some(issued)
 }

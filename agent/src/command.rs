@@ -81,6 +81,8 @@ fn prepare(mut loaded: Loaded) -> Result<(Loaded, Runtime)> {
         }
         check_layout(dir)?;
         loaded.warnings.extend(restrict_access(dir));
+        let is_bound = config.server && raft::storage::RaftFiles::new(dir).has_receipt();
+        loaded.warnings.extend(local::verify_node_id(dir, is_bound)?.map(|finding| finding.to_string()));
     }
     if config.node_id_from_name && config.node_id.is_none() {
         config.node_id = Some(local::node_id_of_name(&config.datacenter, &config.node_name).to_string());

@@ -17,8 +17,19 @@ pub const LAYOUT: u32 = 1;
 const FILE: &str = "layout.json";
 
 /// Names, without their extensions, of the agent's files and directories. Those of Consul are included.
-const OWN_NAMES: [&str; 10] =
-    ["acl-tokens", "auto-config", "auto-encrypt", "checks", "layout", "node-id", "raft", "serf", "servers", "services"];
+const OWN_NAMES: [&str; 11] = [
+    "acl-tokens",
+    "auto-config",
+    "auto-encrypt",
+    "checks",
+    stored_file::COPIES,
+    "layout",
+    "node-id",
+    "raft",
+    "serf",
+    "servers",
+    "services",
+];
 
 /// Permissions of the group and of others.
 const NOT_OWNER: u32 = 0o077;

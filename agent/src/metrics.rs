@@ -133,6 +133,10 @@ pub(crate) fn collect(lan: &Pool, raft: Option<&RaftNode>) {
         gauges.push(Gauge::new("raft.storage.full", f64::from(u8::from(raft.is_disk_full()))));
         gauges.push(Gauge::new("raft.storage.rejoining", f64::from(u8::from(raft.is_rejoining()))));
         gauges.push(Gauge::new("rpc.queries_blocking", server_runtime::queries_blocking() as f64));
+        gauges.push(Gauge::new("raft.feature_level", f64::from(raft.level().0)));
+        let comparison = raft.comparison();
+        gauges.push(Gauge::new("raft.state.compared", comparison.compared as f64));
+        gauges.push(Gauge::new("raft.state.diverged", comparison.diverged.len() as f64));
         let is_leader = raft.leadership().is_local();
         if is_leader {
             let health = raft.autopilot_health(&server::endpoint::autopilot::config(&raft.reader().load()));

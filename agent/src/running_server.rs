@@ -55,6 +55,7 @@ pub struct RunningServer {
     local: Arc<Server>,
     listener: Listener,
     peer_listener: PeerListener,
+    is_repairing: bool,
 }
 
 impl RunningServer {
@@ -81,6 +82,7 @@ impl RunningServer {
         // The tasks of Raft, and the connections that they open, stay on the runtime that starts the node.
         let start = RaftNode::start(settings, state::Store::new(), directory.clone(), connections.clone());
         let raft = Protocol::Raft.runtime().spawn(start).await??;
+        let is_repairing = raft.is_rejoining();
         let reset = config.data_dir.as_ref().map(|dir| dir.join("acl-bootstrap-reset"));
         let hold = config.performance.rpc_hold_timeout;
         let others = Datacenters::new(&config.datacenter, NodeName::new(&config.node_name), tls.clone(), hold);
@@ -110,7 +112,12 @@ impl RunningServer {
         };
         let listener = Listener::start(bind, id, admission, RpcHandler(local.clone())).await?;
         let peer_listener = PeerListener::start(peer_sockets, &local, tls, proxies)?;
-        Ok(Self { raft, local, listener, peer_listener })
+        Ok(Self { raft, local, listener, peer_listener, is_repairing })
+    }
+
+    /// Returns whether the server has started without its Raft data, because it was damaged.
+    pub(crate) fn is_repairing(&self) -> bool {
+        self.is_repairing
     }
 
     /// Returns the backend of this server.

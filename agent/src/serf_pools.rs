@@ -44,12 +44,16 @@ pub(crate) async fn start_lan(config: &Config, id: &NodeId) -> Result<Pool> {
     Ok(Pool::start(settings).await?)
 }
 
-/// Starts the WAN pool. Returns `None` on a client, and on a server without a WAN port.
-pub(crate) async fn start_wan(config: &Config, id: &NodeId) -> Result<Option<Pool>> {
+/// Starts the WAN pool. Returns `None` on a client, and on a server without a WAN port. A server that is repairing its
+/// Raft data announces the time in the tag `repaired`.
+pub(crate) async fn start_wan(config: &Config, id: &NodeId, is_repairing: bool) -> Result<Option<Pool>> {
     let Some(port) = config.ports.serf_wan.filter(|_| config.server) else { return Ok(None) };
     let base = Timing { reconnect_timeout: config.reconnect_timeout_wan, ..Timing::wan() };
     let mut tags = member_tags::tags(config, id);
     tags.remove("wan_join_port");
+    if is_repairing {
+        tags.insert("repaired".to_owned(), backend::tokens::now().to_rfc3339());
+    }
     let settings = PoolConfig {
         name: wan_name(&config.node_name, &config.datacenter),
         bind: SocketAddr::new(config.serf_wan_bind, port),
@@ -97,7 +101,10 @@ fn encryption(config: &Config, file: &str, pool: &'static str) -> Result<Option<
     let set = &config.gossip_encryption;
     let file = if set.disable_keyring_file { None } else { serf_file(config, file)? };
     let stored = match &file {
-        Some(path) => keyring_file::read(path)?,
+        Some(path) => {
+            keyring_file::verify(path, set.key.is_some())?;
+            keyring_file::read(path)?
+        }
         None => None,
     };
     let keys = match (stored, &set.key) {

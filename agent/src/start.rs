@@ -150,7 +150,7 @@ pub(crate) async fn start(
     };
     follow_authority(&config, &tasks, &tls, &backend, &tokens, issued)?;
     let lan = serf_pools::start_lan(&config, &id).await.inspect(|lan| watch_name(&tasks, lan))?;
-    let wan = serf_pools::start_wan(&config, &id).await?;
+    let wan = serf_pools::start_wan(&config, &id, server.as_ref().is_some_and(RunningServer::is_repairing)).await?;
     if let Some((wan, server)) = wan.as_ref().zip(server.as_ref()) {
         serf_pools::flood(&tasks, &lan, wan, &config.datacenter);
         server.follow_datacenters(&tasks, wan);

@@ -50,7 +50,7 @@ pub(super) fn rpc(bytes: &[u8]) {
             Some(Method::Pull) => drop(message::decode::<Pull>(&payload)),
             Some(Method::Push) => drop(message::decode::<Push>(&payload)),
             // `AutoConfig` requests are decoded by their handler.
-            Some(Method::AutoConfig | Method::Ping) | None => {}
+            Some(Method::AutoConfig | Method::Ping | Method::Status) | None => {}
         }
     }
 }

@@ -53,6 +53,20 @@ pub fn strike(server: usize) {
     world::after(Duration::from_millis(50 + below(500) as u64), move || servers::start(server));
 }
 
+/// Flips a bit in the first log entry of a stopped server that contains these bytes.
+pub fn flip_in_log(server: usize, wanted: &[u8]) {
+    let segments = files_in(&servers::data_dir(server).join("raft/wal"));
+    disk::change_durably(server - 1, || {
+        let flip = |path: &PathBuf| {
+            let mut bytes = std::fs::read(path).ok()?;
+            let at = bytes.windows(wanted.len()).position(|window| window == wanted)?;
+            bytes[at] ^= 1;
+            std::fs::write(path, bytes).ok()
+        };
+        segments.iter().find_map(flip).expect("the log has the entry");
+    });
+}
+
 fn files_in(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let is_used = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "wal" || extension == "snap");

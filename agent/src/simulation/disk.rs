@@ -54,7 +54,6 @@ struct Disk {
     dies: Option<DiskFailure>,
     is_dead: bool,
     is_full: bool,
-    had_fault: bool,
 }
 
 /// File descriptor owned by the simulation.
@@ -339,15 +338,12 @@ pub fn take_death() -> bool {
 
 /// Sets whether a disk is full.
 pub fn set_full(disk: usize, is_full: bool) {
-    with(|disks| {
-        disks.disks[disk].is_full = is_full;
-        disks.disks[disk].had_fault |= is_full;
-    });
+    with(|disks| disks.disks[disk].is_full = is_full);
 }
 
-/// Reports whether a disk was ever full.
-pub fn had_fault(disk: usize) -> bool {
-    with(|disks| disks.disks[disk].had_fault).unwrap_or(false)
+/// Reports whether the disk of a path is full.
+pub fn is_full(path: &Path) -> bool {
+    with(|disks| disks.disk_of(path).is_some_and(|disk| disks.disks[disk].is_full)).unwrap_or(false)
 }
 
 /// Returns the number of modifying operations on a disk.

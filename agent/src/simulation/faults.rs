@@ -134,6 +134,10 @@ fn one_fault(removes: bool) {
         }
         9 => {
             disk::set_full(server - 1, true);
+            if chance() {
+                kill(server, chance(), false);
+                restart_later(server, 500);
+            }
             world::after(Duration::from_millis(between(500, 5000)), move || disk::set_full(server - 1, false));
         }
         10 => change_conditions(),

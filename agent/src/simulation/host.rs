@@ -37,7 +37,7 @@ thread_local! {
 /// Makes this thread a simulated one permanently. All its random numbers depend on the seed.
 pub fn simulate(seed: u64) {
     CHANCE.set(seed ^ 0x5DEE_CE66_D1CE_4E5B);
-    fault_injection::simulate(world::disk_delay);
+    fault_injection::simulate(world::disk_delay, super::disk::is_full);
 }
 
 /// Returns the simulated time in nanoseconds since the start.

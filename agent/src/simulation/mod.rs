@@ -9,6 +9,7 @@ mod clients;
 mod damage;
 mod disk;
 mod faults;
+mod forgetting;
 mod host;
 mod invariants;
 mod leaving;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use fault_injection::InjectedBug;
 use rand::Rng as _;
 
-use super::{clients, disk, faults, host, servers, world};
+use super::{clients, disk, faults, forgetting, host, servers, world};
 
 /// Minimum and maximum time with faults, and the time without faults after it.
 const FAULT_TIME: (u64, u64) = (5, 25);
@@ -70,7 +70,13 @@ pub fn on_simulated_thread<T: Send + 'static>(seed: u64, run: impl FnOnce(&Path)
 fn simulate(seed: u64, bug: Option<InjectedBug>) -> Verdict {
     on_simulated_thread(seed, move |root| {
         fault_injection::set_bug(bug);
-        run(seed, root)
+        if seed % 50 != 3 {
+            return run(seed, root);
+        }
+        let broken = forgetting::forget_a_write(seed, root);
+        let trace = world::with(|world| world.trace());
+        world::end();
+        Verdict { broken, trace, facts: "forgotten-writes=1".to_owned() }
     })
 }
 

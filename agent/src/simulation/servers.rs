@@ -25,6 +25,9 @@ use super::{disk, world};
 const GOSSIP_INTERVAL: Duration = Duration::from_millis(500);
 const SUSPICION: Duration = Duration::from_secs(4);
 
+/// Interval at which the servers compare their states.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(4);
+
 /// Minimum TTL of sessions.
 const TTL_MIN: Duration = Duration::from_secs(1);
 
@@ -99,6 +102,7 @@ async fn serve(server: usize, address: SocketAddr, plan: Plan) {
     let settings = RaftSettings {
         snapshot_threshold: plan.snapshot_threshold,
         trailing_logs: plan.trailing_logs,
+        compare_interval: COMPARE_INTERVAL,
         ..RaftSettings::new(id_of(server), name_of(server).as_str().into(), address, Some(dir))
     };
     let raft = match RaftNode::start(settings, state::Store::new(), directory.clone(), pool.clone()).await {
@@ -114,15 +118,26 @@ async fn serve(server: usize, address: SocketAddr, plan: Plan) {
     let expect = if server <= plan.expect { plan.expect as u32 } else { 0 };
     let manager = MembershipManager::new(local, expect, Rules::default());
     tokio::spawn(async move { manager.run().await });
+    tokio::spawn(report_divergence(raft.clone()));
     let reason = raft.stopped().await;
     give_up(server, &format!("Raft stopped: {reason}"));
+}
+
+/// Records a violation if this server finds that the states differ.
+async fn report_divergence(raft: RaftNode) {
+    while raft.comparison().diverged.is_empty() {
+        tokio::time::sleep(COMPARE_INTERVAL / 4).await;
+    }
+    world::with(|world| world.record_violation(format!("the states differ: {:?}", raft.comparison())));
 }
 
 /// Stops a server that cannot continue and restarts it later. Only a disk fault may be the cause.
 fn give_up(server: usize, cause: &str) {
     // The path of the directory differs between runs.
     let cause = cause.replace(&*with(|fleet| fleet.plan.root.display().to_string()), "");
-    let is_expected = disk::is_dead(server - 1) || disk::had_fault(server - 1);
+    // Setting damaged files aside needs room.
+    let lacks_room = disk::is_full(&data_dir(server)) && cause.contains("raft.rejoin");
+    let is_expected = disk::is_dead(server - 1) || lacks_room;
     world::with(|world| {
         world.note(&format!("server {server} {cause}"));
         if !is_expected {

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 
 use config::AclTokens;
 use model::{Timestamp, Token};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// Purpose of a token.
@@ -100,13 +101,8 @@ impl Tokens {
     #[must_use]
     pub fn open(configured: AclTokens, dir: Option<&Path>) -> Self {
         let file = dir.map(|dir| dir.join("acl-tokens.json"));
-        let read = |path: &Path| match std::fs::read(path) {
-            Ok(text) => serde_json::from_slice(&text).map_err(|error| error.to_string()),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(StoredTokens::default()),
-            Err(error) => Err(error.to_string()),
-        };
-        let set = match file.as_deref().map(read) {
-            Some(Ok(stored)) => stored,
+        let set = match file.as_deref().map(read::<StoredTokens>) {
+            Some(Ok(stored)) => stored.unwrap_or_default(),
             Some(Err(error)) => {
                 tracing::warn!(
                     target: "agent::acl", %error,
@@ -194,14 +190,19 @@ impl Tokens {
 
 /// Writes a file that only the owner can read. It is written to a temporary file first and then renamed.
 pub fn write(file: &Path, stored: &impl Serialize) -> std::io::Result<()> {
-    use std::io::Write as _;
-    use std::os::unix::fs::OpenOptionsExt as _;
-    let beside = file.with_extension("tmp");
-    let mut open = std::fs::OpenOptions::new();
-    let mut out = open.write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
-    out.write_all(&serde_json::to_vec(stored)?)?;
-    out.sync_all()?;
-    std::fs::rename(beside, file)
+    Ok(stored_file::write(file, &serde_json::to_vec(stored)?)?)
+}
+
+/// Reads a file of [`write`], and repairs it first. Returns `None` if it does not exist.
+pub fn read<T: DeserializeOwned>(file: &Path) -> std::io::Result<Option<T>> {
+    let is_valid = |content: &[u8]| serde_json::from_slice::<T>(content).is_ok();
+    if let Some(finding) = stored_file::verify(file, stored_file::IfMissing::Restore, is_valid)? {
+        tracing::warn!(target: "agent::acl", "{finding}");
+    }
+    match std::fs::read(file) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        content => Ok(Some(serde_json::from_slice(&content?)?)),
+    }
 }
 
 /// Returns the current time for the expiration of tokens.

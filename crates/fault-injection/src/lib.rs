@@ -5,6 +5,7 @@
 //! and the compiler removes the code that depends on them.
 
 use std::cell::Cell;
+use std::path::Path;
 use std::time::Duration;
 
 /// Size of a Raft log segment in the simulation, in bytes. It is small in order to create many segments.
@@ -31,14 +32,19 @@ pub enum InjectedBug {
     ForgetfulVote,
 }
 
+/// Function that returns whether the simulated disk of a path is full.
+pub type IsFull = fn(&Path) -> bool;
+
 thread_local! {
+    static IS_FULL: Cell<Option<IsFull>> = const { Cell::new(None) };
     static DISK_DELAY: Cell<Option<fn() -> Duration>> = const { Cell::new(None) };
     static BUG: Cell<Option<InjectedBug>> = const { Cell::new(None) };
     static POWER_FAILURES: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Marks this thread as simulated until it ends. `disk_delay` returns the duration of the next disk operation.
-pub fn simulate(disk_delay: fn() -> Duration) {
+pub fn simulate(disk_delay: fn() -> Duration, is_full: IsFull) {
+    IS_FULL.set(Some(is_full));
     DISK_DELAY.set(Some(disk_delay));
 }
 
@@ -53,6 +59,12 @@ pub fn is_simulated() -> bool {
 #[must_use]
 pub fn disk_delay() -> Duration {
     DISK_DELAY.get().filter(|_| cfg!(debug_assertions)).map_or(Duration::ZERO, |delay| delay())
+}
+
+/// Returns whether a path is on a simulated disk that is full.
+#[must_use]
+pub fn is_disk_full(path: &Path) -> bool {
+    cfg!(debug_assertions) && IS_FULL.get().is_some_and(|is_full| is_full(path))
 }
 
 /// Enables a bug on this thread; `None` disables it.

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 
 use model::NodeId;
 use model::digest::{sha256, sha512};
+use stored_file::{Finding, IfMissing};
 use uuid::Uuid;
 
-use super::store::{StoreError, write_durably};
+use super::store::StoreError;
 
 /// Reason why there is no valid node ID.
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +39,17 @@ pub enum IdentityError {
     Unwritable(#[from] StoreError),
 }
 
+/// Repairs the stored node ID. Removing the file is the usual way to get a new ID, so a missing one is only restored if
+/// `is_bound` says that other data depends on it.
+///
+/// # Errors
+/// If the file is damaged and cannot be written.
+pub fn verify_node_id(data_dir: &Path, is_bound: bool) -> Result<Option<Finding>, StoreError> {
+    let if_missing = if is_bound { IfMissing::Restore } else { IfMissing::Accept };
+    let is_valid = |content: &[u8]| Uuid::try_parse_ascii(content.trim_ascii()).is_ok();
+    stored_file::verify(&data_dir.join("node-id"), if_missing, is_valid)
+}
+
 /// Returns the configured node ID, the stored one or a new one. It is stored if there is a data directory.
 ///
 /// # Errors
@@ -61,7 +73,7 @@ pub fn load_node_id(data_dir: Option<&Path>, configured: Option<&str>) -> Result
     let id = node_id(configured.unwrap_or_else(Uuid::new_v4));
     // An agent must be able to restart on a full disk.
     if configured.is_none() || read_stored(&path).ok().flatten() != configured {
-        write_durably(&path, id.as_bytes())?;
+        stored_file::write(&path, id.as_bytes())?;
     }
     Ok(id)
 }

@@ -33,7 +33,7 @@ pub mod watch;
 pub use agent::{LocalAgent, LocalSettings, ServerCall};
 pub use author::Author;
 pub use error::{LocalError, multi_error};
-pub use identity::{IdentityError, load_node_id, node_id_of_host, node_id_of_name};
+pub use identity::{IdentityError, load_node_id, node_id_of_host, node_id_of_name, verify_node_id};
 pub use load::OpenError;
 pub use probe::{Action, Counts, GrpcProbe, H2Probe, HttpProbe, InvalidCheck, Probe, Timing};
 pub use registry::{CheckEntry, Registry, ServiceEntry, Source};

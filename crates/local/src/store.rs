@@ -4,13 +4,13 @@
 //! The store uses files because they performed better than an embedded database with 20 registrations of 700 bytes:
 //! sled 0.34 took 5-15 ms to open, 1.6-1.9 MB of memory and 8 threads in an idle agent; files took 0.2-0.9 ms, 0.1 MB
 //! and no threads. A file is written to a temporary name, synced and renamed, and its directory is synced, so that a
-//! crash leaves either the old or the new content. Unreadable files are moved aside and logged; they never prevent the
-//! agent from starting.
+//! crash leaves either the old or the new content. Damaged services and checks are repaired from their copies. Other
+//! unreadable files are moved aside and logged; they never prevent the agent from starting.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::io::{Read as _, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -18,28 +18,12 @@ use md5::{Digest as _, Md5};
 use model::{CheckId, HealthCheck, NodeService, ServiceId, Token, hex};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+pub use stored_file::FileError as StoreError;
+use stored_file::{CORRUPT, IfMissing, TEMPORARY, create_private, with_suffix};
 
 use super::limits::STORED_FILE_BYTES_MAX;
 use super::registry::Source;
 use super::spec::CheckSpec;
-
-const TEMPORARY: &str = ".tmp";
-const CORRUPT: &str = ".corrupt";
-
-/// Failed access to the data directory. Nothing was changed.
-#[derive(Debug, thiserror::Error)]
-#[error("failed to {act} {path:?}: {cause}; see that the data directory is writable and not full")]
-pub struct StoreError {
-    act: &'static str,
-    path: PathBuf,
-    cause: io::Error,
-}
-
-impl StoreError {
-    fn new(act: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
-        move |cause| Self { act, path: path.to_owned(), cause }
-    }
-}
 
 /// Stored service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -149,8 +133,8 @@ impl Store {
     pub fn load(&self) -> Result<StoredRegistrations, StoreError> {
         let states: Vec<StoredCheckState> = load_dir(&self.states, |state: &StoredCheckState| &state.check_id)?;
         Ok(StoredRegistrations {
-            services: load_dir(&self.services, |stored: &StoredService| &stored.service.id)?,
-            checks: load_dir(&self.checks, |stored: &StoredCheck| &stored.check.check_id)?,
+            services: load_repaired(&self.services, |stored: &StoredService| &stored.service.id)?,
+            checks: load_repaired(&self.checks, |stored: &StoredCheck| &stored.check.check_id)?,
             states: states.into_iter().map(|state| (state.check_id.clone(), state)).collect(),
         })
     }
@@ -160,7 +144,7 @@ impl Store {
     /// # Errors
     /// If the file cannot be written.
     pub fn put_service(&self, stored: &StoredService) -> Result<(), StoreError> {
-        write_durably(&self.services.join(file_name(&stored.service.id)), &to_json(stored))
+        stored_file::write(&self.services.join(file_name(&stored.service.id)), &to_json(stored))
     }
 
     /// Stores a check durably.
@@ -168,7 +152,7 @@ impl Store {
     /// # Errors
     /// If the file cannot be written.
     pub fn put_check(&self, stored: &StoredCheck) -> Result<(), StoreError> {
-        write_durably(&self.checks.join(file_name(&stored.check.check_id)), &to_json(stored))
+        stored_file::write(&self.checks.join(file_name(&stored.check.check_id)), &to_json(stored))
     }
 
     /// Stores the result of a TTL check without syncing the file, because the result expires soon anyway.
@@ -189,7 +173,7 @@ impl Store {
     /// # Errors
     /// If the file cannot be removed.
     pub fn remove_service(&self, id: &ServiceId) -> Result<(), StoreError> {
-        remove(&self.services.join(file_name(id)))
+        stored_file::remove(&self.services.join(file_name(id)))
     }
 
     /// Removes a check and its result.
@@ -197,39 +181,29 @@ impl Store {
     /// # Errors
     /// If a file cannot be removed.
     pub fn remove_check(&self, id: &CheckId) -> Result<(), StoreError> {
-        remove(&self.states.join(file_name(id)))?;
-        remove(&self.checks.join(file_name(id)))
+        stored_file::remove(&self.states.join(file_name(id)))?;
+        stored_file::remove(&self.checks.join(file_name(id)))
     }
 }
 
-/// Writes and syncs a file atomically: a crash leaves either the old or the new content.
-///
-/// # Errors
-/// If any step fails; the old content is unchanged.
-pub fn write_durably(path: &Path, content: &[u8]) -> Result<(), StoreError> {
-    let beside = with_suffix(path, TEMPORARY);
-    let mut file = create_private(&beside).map_err(StoreError::new("create", &beside))?;
-    file.write_all(content).and_then(|()| file.sync_all()).map_err(StoreError::new("write", &beside))?;
-    fs::rename(&beside, path).map_err(StoreError::new("replace", path))?;
-    sync_dir_of(path)
-}
-
-/// Creates a file that only the agent's user can read, because registrations contain tokens.
-fn create_private(path: &Path) -> io::Result<File> {
-    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
-}
-
-fn sync_dir_of(path: &Path) -> Result<(), StoreError> {
-    let Some(dir) = path.parent() else { return Ok(()) };
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(StoreError::new("sync", dir))
-}
-
-fn remove(path: &Path) -> Result<(), StoreError> {
-    match fs::remove_file(path) {
-        Ok(()) => sync_dir_of(path),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(StoreError::new("remove", path)(error)),
-    }
+/// Repairs the files of a folder, reads them, and copies those of other programs.
+fn load_repaired<T: DeserializeOwned>(dir: &Path, id: impl Fn(&T) -> &str) -> Result<Vec<T>, StoreError> {
+    let verify = |path: &Path| {
+        let is_named = |stored: T| path.ends_with(file_name(id(&stored)));
+        let is_valid = |content: &[u8]| serde_json::from_slice(content).is_ok_and(is_named);
+        match stored_file::verify(path, IfMissing::Restore, is_valid) {
+            Ok(None) => {}
+            Ok(Some(finding)) => tracing::warn!(target: "agent::local", "{finding}"),
+            // The copy stays for the next start.
+            Err(error) => quarantine(path, &error.to_string()),
+        }
+    };
+    let copied: BTreeSet<PathBuf> = stored_file::with_copies(dir).into_iter().collect();
+    copied.iter().for_each(|path| verify(path));
+    let loaded = load_dir(dir, &id)?;
+    let paths = loaded.iter().map(|stored| dir.join(file_name(id(stored))));
+    paths.filter(|path| !copied.contains(path)).for_each(|path| verify(&path));
+    Ok(loaded)
 }
 
 fn load_dir<T: DeserializeOwned>(dir: &Path, id: impl Fn(&T) -> &str) -> Result<Vec<T>, StoreError> {
@@ -282,12 +256,6 @@ fn quarantine(path: &Path, reason: &str) {
         Ok(()) => tracing::error!(target: "agent::local", ?path, ?aside, reason, "unreadable registration moved aside"),
         Err(error) => tracing::error!(target: "agent::local", ?path, reason, %error, "unreadable registration ignored"),
     }
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    PathBuf::from(name)
 }
 
 fn file_name(id: &str) -> String {

@@ -142,7 +142,7 @@ pub(super) async fn run(
         };
         let is_rejoining = rejoin.is_active();
         // openraft elects the only voter without a delay.
-        raft.runtime_config().elect(is_alone && !is_rejoining);
+        raft.runtime_config().elect(is_alone && !is_rejoining && !log.is_full());
         let is_due = timer.is_due(seen, rand::random());
         super::metrics::set_extra_election_timeout(timer.extra(now));
         if is_due && is_rejoining && now.duration_since(reminded) >= REMINDER_INTERVAL {

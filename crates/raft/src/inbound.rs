@@ -21,6 +21,7 @@ use super::network::SnapshotPiece;
 use super::snapshot::{IncomingSnapshot, SnapshotStore};
 use super::state_machine::{Snapshot, StateMachine};
 use super::storage::rejoin::Rejoin;
+use super::survey::Survey;
 use super::types::{TypeConfig, Vote};
 use super::{blocking, metrics};
 
@@ -60,6 +61,7 @@ pub struct Inbound {
     last_contact: Arc<LastContact>,
     rejoin: Rejoin,
     log: LogStore,
+    survey: Arc<Survey>,
     /// Vote of the latest leader whose request was refused because the disk is full.
     unstored: watch::Sender<Option<Vote>>,
 }
@@ -71,6 +73,7 @@ impl Inbound {
         last_contact: Arc<LastContact>,
         rejoin: Rejoin,
         log: LogStore,
+        survey: Arc<Survey>,
     ) -> Self {
         Self {
             raft,
@@ -79,6 +82,7 @@ impl Inbound {
             last_contact,
             rejoin,
             log,
+            survey,
             unstored: watch::Sender::new(None),
         }
     }
@@ -118,6 +122,7 @@ impl Inbound {
                 Ok(piece) => reply(self.snapshot_piece(piece).await),
                 Err(refusal) => refusal,
             },
+            Method::Status => reply(Ok::<_, String>(self.survey.status())),
             Method::Request
             | Method::Forwarded
             | Method::Across

@@ -31,6 +31,7 @@ pub mod state_machine;
 pub mod storage;
 #[cfg(test)]
 mod store_tests;
+pub mod survey;
 pub mod types;
 pub mod wal;
 

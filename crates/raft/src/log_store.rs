@@ -26,7 +26,7 @@ use super::wal::files::LogDir;
 use super::wal::receipt::Owner;
 use super::wal::record::LogMetadata;
 use super::wal::recovery::{Position, VerifiedLog, read_entry};
-use super::wal::space::Space;
+use super::wal::space::{RETRY_PAUSE, Space};
 use super::wal::writer::Writer;
 
 /// Maximum size of the entries in memory, in bytes.
@@ -170,38 +170,36 @@ impl LogStore {
         Self { memory: Arc::new(Mutex::new(memory)), disk: None }
     }
 
-    /// Continues a log and starts the writer thread.
+    /// Continues a log and starts the writer thread. On a full disk, the log can be read at once, and is written when
+    /// there is room.
     ///
     /// # Errors
-    /// Returns an error if its files cannot be written.
-    pub fn open(log: VerifiedLog) -> Result<Self, WalError> {
-        let dir = log.dir.clone();
-        let (writer, found) = Writer::open(log)?;
-        let space = writer.space();
-        let positions_first = found.marks.first();
-        let tail_bytes = found.tail.iter().map(entry_size).sum();
+    /// Returns an error if its files cannot be written for another reason.
+    pub fn open(mut log: VerifiedLog) -> Result<Self, WalError> {
+        let (dir, space) = (log.dir.clone(), Arc::new(Space::default()));
+        space.set_may_wait(true);
+        let writer = space.unless_full(Writer::open(&mut log))?;
+        let found = &mut log.found;
         let memory = LogIndex {
-            marks: found.marks,
+            marks: found.marks.clone(),
             last: found.last,
-            tail: found.tail,
-            tail_bytes,
-            positions: found.positions,
-            positions_first,
+            tail_bytes: found.tail.iter().map(entry_size).sum(),
+            tail: std::mem::take(&mut found.tail),
+            positions: std::mem::take(&mut found.positions),
+            positions_first: found.marks.first(),
             keeps_all: false,
         };
         let memory = Arc::new(Mutex::new(memory));
         let (jobs, queue) = mpsc::channel(QUEUE_JOBS);
-        let log_writer =
-            LogWriter { writer, queue, memory: memory.clone(), positions: Vec::new(), waiters: Vec::new() };
+        let starting = StartingWriter { writer, log, space: space.clone(), queue, memory: memory.clone() };
         if fault_injection::is_simulated() {
-            tokio::spawn(log_writer.run_in_simulation());
-            return Ok(Self { memory, disk: Some(Disk { dir, jobs, space }) });
+            tokio::spawn(async move { starting.run_in_simulation().await.inspect_err(report_stop) });
+        } else {
+            std::thread::Builder::new()
+                .name("raft-log".to_owned())
+                .spawn(move || starting.run().inspect_err(report_stop))
+                .map_err(super::wal::files::failed("start the writer thread for", dir.path()))?;
         }
-        space.set_may_wait(true);
-        std::thread::Builder::new()
-            .name("raft-log".to_owned())
-            .spawn(move || log_writer.run())
-            .map_err(super::wal::files::failed("start the writer thread for", dir.path()))?;
         Ok(Self { memory, disk: Some(Disk { dir, jobs, space }) })
     }
 
@@ -432,6 +430,60 @@ impl Waiter {
 /// Maximum number of jobs in a batch before it is synced.
 const BATCH_JOBS: usize = 4096;
 
+fn report_stop(error: &WalError) {
+    tracing::error!(%error, "the Raft log has stopped; this server must be restarted");
+}
+
+/// Log writer before its first job.
+struct StartingWriter {
+    /// `None` if the disk was full when the log was opened.
+    writer: Option<Writer>,
+    log: VerifiedLog,
+    space: Arc<Space>,
+    queue: mpsc::Receiver<Job>,
+    memory: Arc<Mutex<LogIndex>>,
+}
+
+impl StartingWriter {
+    fn with_writer(self, writer: Writer) -> LogWriter {
+        LogWriter { writer, queue: self.queue, memory: self.memory, positions: Vec::new(), waiters: Vec::new() }
+    }
+
+    fn run(mut self) -> Result<(), WalError> {
+        let mut writer = match self.writer.take() {
+            Some(writer) => writer,
+            None => self.space.retry(|| Writer::open(&mut self.log))?,
+        };
+        writer.set_space(self.space.clone());
+        self.with_writer(writer).run();
+        Ok(())
+    }
+
+    /// Runs as a task of a simulated server. It cannot block its thread, so it waits for room before each batch.
+    async fn run_in_simulation(mut self) -> Result<(), WalError> {
+        let (space, dir) = (self.space.clone(), self.log.dir.clone());
+        let mut log_writer = loop {
+            if let Some(writer) = self.writer.take() {
+                break self.with_writer(writer);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+            self.writer = space.unless_full(Writer::open(&mut self.log))?;
+        };
+        while let Some(job) = log_writer.queue.recv().await {
+            wait_for_simulated_disk().await;
+            while fault_injection::is_disk_full(dir.path()) {
+                space.set_full(Some(&"the simulated disk is full"));
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            space.set_full(None);
+            if log_writer.write_batch(job).is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
 /// Log writer. It stops when the log is closed, when all handles are dropped, and at the first error, because the
 /// content of the disk is unknown after a failed sync.
 struct LogWriter {
@@ -455,16 +507,6 @@ impl LogWriter {
             let memory = lock(&self.memory);
             let written = memory.written().saturating_sub(before) as usize;
             group_commit.learn(written, memory.unwritten(), begun.elapsed());
-        }
-    }
-
-    /// Runs as a task of a simulated server.
-    async fn run_in_simulation(mut self) {
-        while let Some(job) = self.queue.recv().await {
-            wait_for_simulated_disk().await;
-            if self.write_batch(job).is_break() {
-                return;
-            }
         }
     }
 
@@ -498,7 +540,7 @@ impl LogWriter {
             waiter.notify(result.as_ref().copied());
         }
         if let Err(error) = result {
-            tracing::error!(%error, "the Raft log has stopped; this server must be restarted");
+            report_stop(&error);
             return ControlFlow::Break(());
         }
         if let Some(sender) = closing {

@@ -35,6 +35,7 @@ use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
 use super::storage::rejoin::Rejoin;
 use super::storage::{RaftFiles, Storage, StorageError};
+use super::survey::Survey;
 use super::types::{Command, Peer, PeerId, TypeConfig, Vote};
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 
@@ -112,6 +113,7 @@ pub struct RaftNode {
     removals: Removals,
     lease: Arc<Lease>,
     rejoin: Rejoin,
+    pub(super) survey: Arc<Survey>,
     pub(super) memory: HealthHistory,
     pub(super) restoring: Restoring,
     pub(super) restored: Arc<tokio::sync::Notify>,
@@ -136,23 +138,18 @@ impl RaftNode {
             let config = settings.to_config().validate().map_err(|error| StartError::Raft(error.to_string()))?;
             let lease = Arc::new(Lease::new(Duration::from_millis(config.election_timeout_max)));
             let reader = store.reader();
-            let machine = StateMachine::new(store, snapshots.clone());
+            let survey = Survey::new(settings.level, pool.clone());
+            let machine = StateMachine::new(store, snapshots.clone(), survey.clone());
             let network = Network::new(pool, directory.clone());
             let id = PeerId(settings.id);
             let raft = Raft::new(id, Arc::new(config), network, log.clone(), machine)
                 .await
                 .map_err(|error| StartError::Raft(error.to_string()))?;
             let last_contact = Arc::new(LastContact::default());
-            let inbound =
-                Inbound::new(raft.clone(), snapshots.clone(), last_contact.clone(), rejoin.clone(), log.clone());
-            let timeouts = Timeouts::new(settings.multiplier);
-            tokio::spawn(super::elections::run(
-                raft.clone(),
-                timeouts,
-                last_contact.clone(),
-                rejoin.clone(),
-                log.clone(),
-            ));
+            let (contact, surveyed) = (last_contact.clone(), survey.clone());
+            let inbound = Inbound::new(raft.clone(), snapshots.clone(), contact, rejoin.clone(), log.clone(), surveyed);
+            let (timeouts, contact) = (Timeouts::new(settings.multiplier), last_contact.clone());
+            tokio::spawn(super::elections::run(raft.clone(), timeouts, contact, rejoin.clone(), log.clone()));
             let (sender, leadership) = Leadership::channel();
             let removals = Removals::default();
             tokio::spawn(follow_leadership(
@@ -176,6 +173,7 @@ impl RaftNode {
                 removals,
                 lease,
                 rejoin,
+                survey,
                 memory: Arc::default(),
                 restoring: Arc::default(),
                 restored: Arc::default(),
@@ -184,6 +182,7 @@ impl RaftNode {
             if let Some(dir) = &node.settings.data_dir {
                 node.start_upkeep(RaftFiles::new(dir));
             }
+            node.start_surveys();
             Ok(node)
         })
     }
@@ -301,6 +300,11 @@ impl RaftNode {
     }
 
     pub(super) async fn propose_within(&self, command: Bytes, limit: Duration) -> Result<Outcome, ProposeError> {
+        self.append(self.for_all_servers(command).await?, limit).await
+    }
+
+    /// Proposes a command regardless of the feature level of the cluster.
+    pub(super) async fn append(&self, command: Bytes, limit: Duration) -> Result<Outcome, ProposeError> {
         let mut span = Span::part("raft.propose", Kind::Internal);
         let is_alone = || self.raft.voter_ids().count() < 2;
         if self.is_disk_full() {

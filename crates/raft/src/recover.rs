@@ -184,7 +184,7 @@ async fn recover_log(
         for entry in log.try_get_log_entries(next..next + READ_ENTRIES).await? {
             let index = entry.log_id.index;
             match entry.payload {
-                EntryPayload::Normal(Command(bytes)) => drop(store.apply(index, &bytes)),
+                EntryPayload::Normal(Command(bytes)) => replay(&mut store, index, &bytes)?,
                 EntryPayload::Blank => store.advance(index),
                 EntryPayload::Membership(changed) => {
                     store.advance(index);
@@ -216,6 +216,13 @@ async fn recover_log(
     Ok(built)
 }
 
+/// Applies a command of the log, unless a newer version has written it.
+pub(crate) fn replay(store: &mut Store, index: u64, command: &[u8]) -> std::io::Result<()> {
+    state::Level::SUPPORTED.admit(state::Level::of(command)).map_err(std::io::Error::other)?;
+    store.apply(index, command);
+    Ok(())
+}
+
 /// Applies `peers.json` when the server starts, and deletes it.
 ///
 /// # Errors
@@ -226,6 +233,8 @@ pub async fn apply_peers_file(data_dir: &Path, own: Uuid) -> Result<(), RecoverE
     tracing::info!(target: "agent::server", "found peers.json file, recovering Raft configuration...");
     let recovery = recover(data_dir, own, &peers, false).await?;
     std::fs::remove_file(&path)?;
+    // If the file returned after a power failure, it would replace a later configuration.
+    super::private::sync_parent(&path)?;
     let (term, index) = recovery.last;
     tracing::warn!(target: "agent::server", term, index, servers = peers.len(), "deleted peers.json file after successful recovery");
     Ok(())

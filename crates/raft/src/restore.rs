@@ -59,6 +59,10 @@ impl RaftNode {
             return Err(failed("another snapshot is being restored; try again later"));
         };
         self.check_space(size)?;
+        // The second level adds no data.
+        if state.level() > state::Level::CHECKPOINTS {
+            self.require_level(state.level()).await.map_err(unchanged)?;
+        }
         let id = rand::random();
         let done = self.bring_in(id, state).await;
         if done.is_err() {
@@ -99,10 +103,7 @@ impl RaftNode {
         match self.propose_within(command.into(), limit).await {
             Ok(Outcome::Error(text)) => Err(failed(text)),
             Ok(_) => Ok(()),
-            Err(ProposeError::NotLeader) => {
-                Err(failed("leadership was lost and the state has not changed; retry the restore"))
-            }
-            Err(ProposeError::Failed(error)) => Err(error),
+            Err(error) => Err(unchanged(error)),
         }
     }
 
@@ -134,6 +135,13 @@ impl RaftNode {
             )));
         }
         Ok(())
+    }
+}
+
+fn unchanged(error: ProposeError) -> RequestError {
+    match error {
+        ProposeError::NotLeader => failed("leadership was lost and the state has not changed; retry the restore"),
+        ProposeError::Failed(error) => error,
     }
 }
 

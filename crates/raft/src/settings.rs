@@ -62,6 +62,10 @@ pub struct RaftSettings {
     pub snapshot_interval: Duration,
     /// Number of entries to keep after a snapshot for slow followers (`raft_trailing_logs`).
     pub trailing_logs: u64,
+    /// Highest feature level that this server supports. Tests lower it to stand in for an older version.
+    pub level: state::Level,
+    /// Interval at which the servers compare their states.
+    pub compare_interval: Duration,
 }
 
 /// Returns the effective timeouts with their names in `/v1/agent/self`. The leader lease is the maximum time after a
@@ -91,6 +95,8 @@ impl RaftSettings {
             recovery: None,
             snapshot_interval: Duration::from_secs(5),
             trailing_logs: 10_240,
+            level: state::Level::SUPPORTED,
+            compare_interval: rpc::limits::STATE_COMPARE_INTERVAL,
         }
     }
 

@@ -2,6 +2,7 @@
 //! responds to the waiting callers.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -9,10 +10,11 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
-use state::{Outcome, Retired, Store};
+use state::{Level, Outcome, Retired, Store};
 use telemetry::Timer;
 
 use super::snapshot::{SnapshotData, SnapshotStore};
+use super::survey::Survey;
 use super::types::{Applied, Command, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use super::{blocking, metrics};
 
@@ -38,20 +40,26 @@ pub struct StateMachine {
     applied: Option<LogId>,
     membership: StoredMembership,
     snapshots: SnapshotStore,
+    survey: Arc<Survey>,
 }
 
 impl StateMachine {
     /// Creates a state machine for an empty store.
-    #[must_use]
-    pub fn new(store: Store, snapshots: SnapshotStore) -> Self {
-        Self { store: Some(store), applied: None, membership: StoredMembership::default(), snapshots }
+    pub(crate) fn new(store: Store, snapshots: SnapshotStore, survey: Arc<Survey>) -> Self {
+        Self { store: Some(store), applied: None, membership: StoredMembership::default(), snapshots, survey }
     }
 
     /// Applies a command. Long-running commands are applied on another thread, so that heartbeats and other requests
     /// are not delayed.
     async fn apply_command(&mut self, index: u64, bytes: Bytes) -> io::Result<Outcome> {
+        self.survey.level().admit(Level::of(&bytes)).map_err(io::Error::other)?;
         if !state::Command::takes_long(&bytes) {
-            return Ok(self.store()?.apply(index, &bytes));
+            let outcome = self.store()?.apply(index, &bytes);
+            if state::Command::is_checkpoint(&bytes) && self.membership.nodes().count() > 1 {
+                let state = self.store()?.snapshot();
+                self.survey.checkpoint(state);
+            }
+            return Ok(outcome);
         }
         self.store()?;
         let Some(mut store) = self.store.take() else { return Err(io::Error::other("the state is in use")) };

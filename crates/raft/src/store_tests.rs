@@ -8,7 +8,13 @@ use super::log_store::LogStore;
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
 use super::storage::{RaftFiles, Storage};
+use super::survey::Survey;
 use super::types::TypeConfig;
+
+fn machine(snapshots: SnapshotStore) -> StateMachine {
+    let survey = Survey::new(state::Level::SUPPORTED, rpc::pool::ConnectionPool::new());
+    StateMachine::new(state::Store::new(), snapshots, survey)
+}
 
 struct OnDisk;
 
@@ -18,14 +24,14 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for OnDisk {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
         let Storage { log, snapshots } = RaftFiles::new(dir.path()).open_intact().unwrap();
-        Ok((dir, log, StateMachine::new(state::Store::new(), snapshots)))
+        Ok((dir, log, machine(snapshots)))
     }
 }
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, ()> for InMemory {
     async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError<TypeConfig>> {
         let snapshots = SnapshotStore::open(None).unwrap();
-        Ok(((), LogStore::in_memory(), StateMachine::new(state::Store::new(), snapshots)))
+        Ok(((), LogStore::in_memory(), machine(snapshots)))
     }
 }
 

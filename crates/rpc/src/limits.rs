@@ -114,6 +114,15 @@ pub const ACROSS_RETRY: Duration = Duration::from_millis(100);
 /// Timeout for responses to non-blocking requests.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Interval at which the leader asks all servers for their feature levels and digests.
+pub const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Timeout for the response of a server to a survey.
+pub const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Interval at which the servers compare their states.
+pub const STATE_COMPARE_INTERVAL: Duration = Duration::from_secs(300);
+
 /// Time that is added to the timeout of a blocking query for processing the response.
 pub const BLOCKING_CALL_EXTRA: Duration = Duration::from_secs(15);
 

@@ -40,6 +40,8 @@ pub enum Method {
     TransferLeader = 19,
     /// Chunk of a Raft snapshot.
     SnapshotPiece = 20,
+    /// Returns the feature level of a server and the digest of its state.
+    Status = 21,
     /// Sends a `Pull` and returns the next chunk as `Result<Piece, RequestError>`.
     Pull = 32,
     /// Sends a chunk as a `Push` and returns `Result<(), RequestError>`.
@@ -68,6 +70,7 @@ impl Method {
             PreVote,
             TransferLeader,
             SnapshotPiece,
+            Self::Status,
             Pull,
             Push,
             AutoConfig,
@@ -93,7 +96,8 @@ impl Method {
             | Self::Vote
             | Self::PreVote
             | Self::TransferLeader
-            | Self::SnapshotPiece => true,
+            | Self::SnapshotPiece
+            | Self::Status => true,
         }
     }
 }

@@ -1,9 +1,10 @@
 //! File with the keys of a pool, compatible with Consul: a JSON list of base64-encoded keys, primary key first. Only
 //! the owner has access to it.
 
-use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+
+use stored_file::IfMissing;
 
 /// Maximum number of bytes read from a file.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
@@ -31,6 +32,18 @@ pub enum KeyringFileError {
     },
 }
 
+/// Repairs the file from its copy. If a key is configured, a missing file is a request to use that key. Otherwise, it is
+/// restored, because the pool would continue without encryption.
+pub fn verify(path: &Path, has_configured_key: bool) -> Result<(), KeyringFileError> {
+    let if_missing = if has_configured_key { IfMissing::Accept } else { IfMissing::Restore };
+    let finding = stored_file::verify(path, if_missing, |bytes| parse(bytes).is_ok())
+        .map_err(|error| KeyringFileError::Io { verb: "repair", path: path.to_owned(), cause: error.into() })?;
+    if let Some(finding) = finding {
+        tracing::warn!(target: "agent::gossip", "{finding}");
+    }
+    Ok(())
+}
+
 /// Reads the keys. Returns `None` if the file does not exist.
 pub fn read(path: &Path) -> Result<Option<Vec<Vec<u8>>>, KeyringFileError> {
     let io = |cause| KeyringFileError::Io { verb: "read", path: path.to_owned(), cause };
@@ -43,11 +56,13 @@ pub fn read(path: &Path) -> Result<Option<Vec<Vec<u8>>>, KeyringFileError> {
     if length > FILE_BYTES_MAX {
         return Err(damaged(format!("it has {length} bytes")));
     }
-    let bytes = std::fs::read(path).map_err(io)?;
-    let texts: Vec<String> = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
-    let keys: Result<Vec<_>, _> = texts.iter().map(|text| model::decode_base64(text)).collect();
-    let keys = keys.map_err(damaged)?;
-    if keys.is_empty() { Err(damaged("it has no keys".to_owned())) } else { Ok(Some(keys)) }
+    parse(&std::fs::read(path).map_err(io)?).map(Some).map_err(damaged)
+}
+
+fn parse(bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+    let texts: Vec<String> = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+    let keys: Vec<_> = texts.iter().map(|text| model::decode_base64(text)).collect::<Result<_, _>>()?;
+    if keys.is_empty() { Err("it has no keys".to_owned()) } else { Ok(keys) }
 }
 
 /// Writes the keys to a temporary file and then replaces the old file.
@@ -58,15 +73,7 @@ pub fn write(path: &Path, keys: &[Vec<u8>]) -> Result<(), KeyringFileError> {
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir).map_err(io)?;
     }
-    let fresh = path.with_extension("keyring.new");
-    let mut options = std::fs::OpenOptions::new();
-    let file = options.write(true).create(true).truncate(true).mode(0o600).open(&fresh);
-    file.and_then(|mut file| {
-        file.write_all(text.as_bytes())?;
-        file.sync_all()
-    })
-    .and_then(|()| std::fs::rename(&fresh, path))
-    .map_err(io)
+    stored_file::write(path, text.as_bytes()).map_err(|error| io(error.into()))
 }
 
 #[cfg(test)]

@@ -53,6 +53,13 @@ impl Authorization {
         bytes
     }
 
+    /// Returns an encoded command without its authorization; `None` if it has none.
+    #[must_use]
+    pub fn remove(command: &[u8]) -> Option<Vec<u8>> {
+        Self::decode(command)?.ok()?;
+        Command::decode(command).ok().map(|command| command.encode())
+    }
+
     /// Decodes the authorization of an encoded command, if it has one.
     pub(crate) fn decode(command: &[u8]) -> Option<Result<Self, rmp_serde::decode::Error>> {
         let mut fields = command.get(HEADER..)?;

@@ -1,8 +1,8 @@
-//! Commands in the Raft log. Format: `[version u8][type u8][MessagePack map]`.
+//! Commands in the Raft log. Format: `[level u8][type u8][MessagePack map]`.
 //!
 //! Existing type numbers never change. Servers skip unknown types with the high bit set. Any other unknown type and an
-//! unknown version result in an error that changes nothing. New fields can be added: missing fields get default values,
-//! and unknown fields are ignored.
+//! unknown level result in an error that changes nothing. Missing fields get default values, and unknown fields are
+//! ignored, so a command with a new type, field or meaning needs a new [`Level`].
 
 use model::{
     AutopilotChange, ConfigEntry, Deregistration, EntryKind, ImportedService, Intention, KvChange, KvCopy,
@@ -12,11 +12,10 @@ use model::{
 use serde::{Deserialize, Serialize};
 
 use crate::acl_command::AclCommand;
+use crate::level::Level;
 use crate::limits::NESTING_MAX;
 use crate::restore::{RestoreChange, RestoreStep};
 
-/// Version of the command format.
-const VERSION: u8 = 1;
 /// Initial buffer size, in bytes. It is sufficient for most commands and avoids repeated allocations.
 const ENCODED_USUAL: usize = 256;
 /// Bit that marks types which may be skipped.
@@ -50,6 +49,8 @@ const ASSIGN_VIRTUAL_IPS: u8 = 33;
 const PUT_PEERING: u8 = 70;
 const DELETE_PEERING: u8 = 71;
 const IMPORT_SERVICES: u8 = 72;
+
+const CHECKPOINT: u8 = 80;
 
 /// Change of the replicated state.
 #[derive(Clone, Debug, PartialEq)]
@@ -126,6 +127,8 @@ pub enum Command {
     DeletePeering(DeletePeering),
     /// Update and remove services that were imported over a peering.
     ImportServices(ImportServices),
+    /// Raise the level of the cluster to this one. Each server also computes a digest of its state.
+    Checkpoint(Level),
 }
 
 /// Reason why this server cannot apply a command.
@@ -293,11 +296,55 @@ struct PreparedQueryDeletionBody {
     id: String,
 }
 
+#[derive(Serialize)]
+struct EmptyBody {}
+
 impl Command {
+    /// Returns the level that a server needs to apply the command. It may depend on the fields that are set.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        match self {
+            Self::Register(_)
+            | Self::Deregister(_)
+            | Self::KvChange(_)
+            | Self::RegisterAll(_)
+            | Self::ReapTombstones { .. }
+            | Self::SessionCreate(_)
+            | Self::SessionDestroy { .. }
+            | Self::ReapLockDelays { .. }
+            | Self::KvCopy(_)
+            | Self::KvExpire { .. }
+            | Self::KvHistory(_)
+            | Self::Txn(_)
+            | Self::Autopilot(_)
+            | Self::Restore(_)
+            | Self::Acl(_)
+            | Self::PutConfigEntry(_)
+            | Self::DeleteConfigEntry(_)
+            | Self::PutIntention(_)
+            | Self::DeleteIntention(_)
+            | Self::PutMeshCa(_)
+            | Self::AssignVirtualIps(_)
+            | Self::Coordinates(_)
+            | Self::PreparedQuery(_)
+            | Self::PreparedQueryDeletion { .. }
+            | Self::PutPeering(_)
+            | Self::DeletePeering(_)
+            | Self::ImportServices(_) => Level::FIRST,
+            Self::Checkpoint(level) => *level,
+        }
+    }
+
+    /// Returns whether an encoded command is a checkpoint.
+    #[must_use]
+    pub fn is_checkpoint(bytes: &[u8]) -> bool {
+        bytes.get(1) == Some(&CHECKPOINT)
+    }
+
     /// Encodes the command for the log.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        match self {
+        let mut bytes = match self {
             Self::Register(body) => encode(REGISTER, body),
             Self::Deregister(body) => encode(DEREGISTER, body),
             Self::KvChange(body) => encode(KV_CHANGE, body),
@@ -327,7 +374,10 @@ impl Command {
             Self::PutPeering(body) => encode(PUT_PEERING, body),
             Self::DeletePeering(body) => encode(DELETE_PEERING, body),
             Self::ImportServices(body) => encode(IMPORT_SERVICES, body),
-        }
+            Self::Checkpoint(_) => encode(CHECKPOINT, &EmptyBody {}),
+        };
+        bytes[0] = self.level().0;
+        bytes
     }
 
     /// Returns whether applying the command can take seconds and should not block other tasks.
@@ -367,7 +417,7 @@ impl Command {
     /// Returns an error if the data is not a valid command, or one of a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, CommandError> {
         let &[version, kind, ref body @ ..] = bytes else { return Err(CommandError::CutOff) };
-        if version != VERSION {
+        if !(Level::FIRST..=Level::SUPPORTED).contains(&Level(version)) {
             return Err(CommandError::UnknownVersion(version));
         }
         let command = match kind {
@@ -400,6 +450,7 @@ impl Command {
             PUT_PEERING => decode(body).map(Self::PutPeering),
             DELETE_PEERING => decode(body).map(Self::DeletePeering),
             IMPORT_SERVICES => decode(body).map(Self::ImportServices),
+            CHECKPOINT => Ok(Self::Checkpoint(Level(version))),
             _ if kind & IGNORABLE != 0 => return Err(CommandError::Ignorable(kind)),
             _ => return Err(CommandError::UnknownType(kind)),
         };
@@ -424,7 +475,7 @@ struct CoordinatesRef<'a> {
 
 pub(crate) fn encode(kind: u8, body: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(ENCODED_USUAL);
-    bytes.extend([VERSION, kind]);
+    bytes.extend([Level::FIRST.0, kind]);
     rmp_serde::encode::write_named(&mut bytes, body).expect("the model serializes into memory without failing");
     bytes
 }

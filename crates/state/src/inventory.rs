@@ -21,6 +21,9 @@ pub enum SnapshotError {
     /// The snapshot contains a newer type of record.
     #[error("unknown record type {0} in the snapshot: upgrade this server")]
     UnknownRecord(u8),
+    /// The snapshot has a newer feature level.
+    #[error(transparent)]
+    Level(#[from] crate::UnsupportedLevel),
     /// A record has an invalid length.
     #[error(
         "record {number} of the snapshot claims {length} bytes, more than the limit of {SNAPSHOT_RECORD_BYTES_MAX}"

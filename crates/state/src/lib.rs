@@ -19,6 +19,7 @@ mod gateways;
 mod instance;
 mod inventory;
 mod key;
+mod level;
 pub mod limits;
 mod outcome;
 mod radix;
@@ -42,6 +43,7 @@ pub use command::{
 pub use consul::EntryReader;
 pub use instance::Instance;
 pub use inventory::{Inventory, InventoryRow, SnapshotError};
+pub use level::{Level, UnsupportedLevel};
 pub use outcome::Outcome;
 pub use restore::{RestoreChange, RestoreStep};
 pub use snapshot::Snapshot;

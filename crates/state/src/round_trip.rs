@@ -70,6 +70,7 @@ fn dump_acl(acl: &AclTables) -> Vec<Dumped> {
 fn dump(tables: &Tables) -> Vec<Dumped> {
     let Tables {
         index,
+        level,
         autopilot,
         restored,
         staged,
@@ -106,7 +107,7 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
         key_history,
     } = tables;
     let own = vec![
-        ("index", index.to_string()),
+        ("index", format!("{index} at level {level}")),
         ("autopilot", some(autopilot, autopilot.is_some())),
         ("restored", some(restored, restored.index > 0)),
         ("staged", some(staged, staged.is_some())),

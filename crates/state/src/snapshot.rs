@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::decode;
 use crate::consul::{self, EntryReader};
 use crate::inventory::{Inventory, SnapshotError};
+use crate::level::Level;
 use crate::limits::SNAPSHOT_RECORD_BYTES_MAX;
 use crate::restore::{Restored, Staged};
 use crate::tables::{AclTables, Draft, HistoryState, KeyHistory, Tables};
@@ -59,6 +60,8 @@ const COORDINATE: u8 = 20;
 const PREPARED_QUERY: u8 = 22;
 const PEERING: u8 = 70;
 const IMPORTED_SERVICE: u8 = 72;
+// Programs that know no levels can skip it, because level 2 adds no data.
+const LEVEL: u8 = IGNORABLE | 80;
 
 /// State at one index. Creating it takes constant time, because it shares memory with the store.
 #[derive(Clone)]
@@ -136,6 +139,12 @@ impl Snapshot {
         self.tables.index
     }
 
+    /// Returns the feature level that the data may need.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        self.tables.level
+    }
+
     /// Writes the snapshot and returns its size in bytes. The writer should be buffered.
     ///
     /// # Errors
@@ -145,6 +154,9 @@ impl Snapshot {
         out.write(MAGIC)?;
         out.write(&[FORMAT])?;
         out.write(&self.tables.index.to_le_bytes())?;
+        if self.tables.level > Level::FIRST {
+            out.record(LEVEL, &self.tables.level)?;
+        }
         for node in self.tables.nodes.iter() {
             out.record(NODE, node)?;
         }
@@ -324,8 +336,9 @@ fn read_counting(input: impl Read, inventory: &mut Inventory) -> Result<Draft, S
             break;
         }
         read_record(&mut draft, kind, number, &buffer)?;
-        let is_known = name(kind).is_some();
-        inventory.note(name(kind).unwrap_or("Unknown"), u64::from(length) + 5, !is_known);
+        if kind != LEVEL {
+            inventory.note(name(kind).unwrap_or("Unknown"), u64::from(length) + 5, name(kind).is_none());
+        }
         number += 1;
     }
     let records: u64 = decode(&buffer).map_err(|source| SnapshotError::Malformed { number, source })?;
@@ -425,6 +438,10 @@ fn read_record(draft: &mut Draft, kind: u8, number: u64, body: &[u8]) -> Result<
         PREPARED_QUERY => draft.insert_prepared_query(Arc::new(decode::<PreparedQuery>(body).map_err(malformed)?)),
         PEERING => draft.insert_peering(Arc::new(decode::<Peering>(body).map_err(malformed)?)),
         IMPORTED_SERVICE => draft.insert_imported(decode::<ImportedService>(body).map_err(malformed)?),
+        LEVEL => {
+            draft.tables.level = decode(body).map_err(malformed)?;
+            Level::SUPPORTED.admit(draft.tables.level)?;
+        }
         _ if kind & IGNORABLE != 0 => {}
         _ => return Err(SnapshotError::UnknownRecord(kind)),
     }

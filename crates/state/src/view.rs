@@ -39,6 +39,12 @@ impl View {
         self.tables.index
     }
 
+    /// Returns the feature level of the cluster.
+    #[must_use]
+    pub fn level(&self) -> crate::Level {
+        self.tables.level
+    }
+
     /// Returns the view after one more command, to preview its effect. Other readers do not see it, and nothing is
     /// changed.
     #[must_use]

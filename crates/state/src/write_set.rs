@@ -201,6 +201,7 @@ impl WriteSet {
             | Command::ReapLockDelays { .. }
             | Command::KvExpire { .. }
             | Command::KvHistory(_)
+            | Command::Checkpoint(_)
             | Command::ImportServices(_) => {}
         }
         set

@@ -176,6 +176,7 @@ fn a_damaged_leader_returns_by_itself_and_votes_again() {
     wait_for_log(&cluster.servers[damaged], "votes again");
     println!("measured: a damaged server votes again {} ms after its start", started.elapsed().as_millis());
     assert!(cluster.servers[damaged].data_dir().join("raft.damaged-1/raft/wal").is_dir());
+    assert!(cluster.servers[damaged].get_json("/v1/agent/members?wan=1").to_string().contains("\"repaired\""));
 
     // Without this server, there is now no majority.
     let leader = cluster.leader();
@@ -208,4 +209,50 @@ fn a_damaged_server_does_not_elect_one_that_lacks_its_writes() {
     cluster.servers[intact].restart();
     wait_for_log(&cluster.servers[damaged], "votes again");
     assert_eq!(eventually("the keys", TIMEOUT, || keys(&cluster.servers[damaged], "consistent")).len(), 5);
+}
+
+#[test]
+fn the_other_files_of_an_agent_are_repaired() {
+    let acl = "-hcl=acl { enabled = true enable_token_persistence = true tokens { initial_management = \"root\" } }";
+    let mut agent = Agent::server(&Program::ours(), &[acl, "-encrypt=AAECAwQFBgcICQoLDA0ODw=="]);
+    eventually("the first token", TIMEOUT, || {
+        match agent.request("PUT", "/v1/agent/token/default?token=root", br#"{"Token": "root"}"#)? {
+            response if response.status == 200 => Ok(()),
+            response => Err(response.text()),
+        }
+    });
+    agent.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 8080, "Check": {"TTL": "1h"}}"#);
+    agent.kill();
+    let data = agent.data_dir();
+    let files_in = |folder| fs::read_dir(data.join(folder)).unwrap().map(|entry| entry.unwrap().path());
+    let mut files = ["node-id", "acl-tokens.json", "serf/local.keyring"].map(|name| data.join(name)).to_vec();
+    files.extend(files_in("services").chain(files_in("checks")).filter(|path| path.is_file()));
+    let intact: Vec<Vec<u8>> = files.iter().map(|path| fs::read(path).unwrap()).collect();
+    assert_eq!(intact.len(), 5);
+    for kind in ["flip", "zero", "truncate", "remove"] {
+        for (path, mut bytes) in files.iter().zip(intact.clone()) {
+            // After this flip, most files are still valid.
+            let at = bytes.iter().position(|byte| matches!(byte, b'0'..=b'9' | b'r')).unwrap_or(6);
+            match kind {
+                "flip" => bytes[at] ^= 1,
+                "zero" => bytes.fill(0),
+                _ => bytes.truncate(at),
+            }
+            fs::write(path, bytes).unwrap();
+            if kind == "remove" {
+                fs::remove_file(path).unwrap();
+            }
+        }
+        let logged = agent.log().len();
+        agent.restart();
+        agent.wait_for_leader();
+        let service = agent.request_with_retry("GET", "/v1/agent/service/web", b"").json();
+        assert_eq!(service["Port"], 8080, "{kind}");
+        for (path, bytes) in files.iter().zip(&intact) {
+            assert_eq!(&fs::read(path).unwrap(), bytes, "{kind}: {}", path.display());
+            let named = || agent.log()[logged..].contains(path.to_str().unwrap()).then_some(());
+            eventually("a warning", TIMEOUT, || named().ok_or_else(|| agent.log()));
+        }
+        agent.kill();
+    }
 }

@@ -100,3 +100,27 @@ fn a_leader_with_a_full_disk_steps_down_and_catches_up_later() {
     std::fs::remove_file(filler).unwrap();
     wait_for_value(full, "/v1/kv/key?raw&stale", "during");
 }
+
+#[test]
+fn a_server_starts_on_a_full_disk_and_answers_stale_reads() {
+    let disk = Disk::mount();
+    let pid_file = format!("-pid-file={}/pid", disk.0.path().display());
+    let mut agent = Agent::server(&Program::ours(), &[&disk.flag(), &pid_file, "-encrypt=AAECAwQFBgcICQoLDA0ODw=="]);
+    agent.put_with_retry("/v1/kv/key", "before");
+    agent.terminate();
+    let filler = disk.fill();
+    // The second start finds what the first one has left.
+    for _ in 0..2 {
+        agent.restart();
+        wait_for_value(&agent, "/v1/kv/key?raw&stale", "before");
+    }
+    let refused = agent.request("PUT", "/v1/kv/refused", b"x").unwrap();
+    assert!(refused.status == 500 && refused.text().contains("is full"), "{}", refused.text());
+    agent.terminate();
+    agent.restart();
+    wait_for_value(&agent, "/v1/kv/key?raw&stale", "before");
+    std::fs::remove_file(filler).unwrap();
+    write_when_possible(&agent, "after");
+    agent.restart();
+    wait_for_value(&agent, "/v1/kv/key?raw", "after");
+}

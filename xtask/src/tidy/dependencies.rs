@@ -31,6 +31,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "server",
             "server-runtime",
             "state",
+            "stored-file",
             "telemetry",
             "xds-server",
         ],
@@ -100,7 +101,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("node-proxy", &["client", "model", "proxy"]),
     ("xds-server", &["acl", "backend", "budget", "local", "model", "rpc", "server", "xds"]),
-    ("local", &["backend", "client", "model", "serf", "server"]),
+    ("local", &["backend", "client", "model", "serf", "server", "stored-file"]),
     (
         "server-runtime",
         &[
@@ -125,10 +126,25 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("dns-server", &["backend", "bounded-cache", "config", "dns", "model", "rpc", "server", "telemetry"]),
     ("raft", &["archive", "config", "fault-injection", "model", "rpc", "server", "state", "telemetry"]),
-    ("serf", &["backend", "budget", "client", "config", "filter", "gossip", "model", "rpc", "server", "telemetry"]),
+    (
+        "serf",
+        &[
+            "backend",
+            "budget",
+            "client",
+            "config",
+            "filter",
+            "gossip",
+            "model",
+            "rpc",
+            "server",
+            "stored-file",
+            "telemetry",
+        ],
+    ),
     ("bench", &["acl", "dns", "gossip", "load", "model", "server", "state", "xds"]),
     ("rpc", &["backend", "budget", "client", "config", "connect-ca", "model", "server", "telemetry"]),
-    ("backend", &["acl", "bounded-cache", "config", "connect-ca", "model", "server", "telemetry"]),
+    ("backend", &["acl", "bounded-cache", "config", "connect-ca", "model", "server", "stored-file", "telemetry"]),
     ("load", &["xds"]),
     ("proxy", &["client", "connect-ca", "model"]),
     ("server", &["acl", "bounded-cache", "connect-ca", "filter", "jwt", "model", "state"]),
@@ -172,6 +188,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("hcl", &[]),
     ("jwt", &[]),
     ("model", &[]),
+    ("stored-file", &[]),
 ];
 
 /// Crates without IO.

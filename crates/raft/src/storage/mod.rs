@@ -108,6 +108,12 @@ impl RaftFiles {
         self.dir.join("raft.receipt")
     }
 
+    /// Returns whether a server has used the directory.
+    #[must_use]
+    pub fn has_receipt(&self) -> bool {
+        self.receipt().exists()
+    }
+
     fn rejoin(&self) -> PathBuf {
         self.dir.join("raft.rejoin")
     }

@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::rejoin::Forgotten;
 use super::salvage::Salvage;
 use super::{ASIDE, RaftFiles, Storage};
-use crate::recover::RecoverError;
+use crate::recover::{RecoverError, replay};
 use crate::types::{Command, Membership, PeerId, SnapshotMeta, StoredMembership, Vote, log_id};
 use crate::wal::receipt::{Receipt, read_checked};
 use crate::wal::{Damage, WalError};
@@ -111,7 +111,7 @@ async fn rebuild(files: &RaftFiles, found: &Salvage, vote: Vote, folder: String)
     }
     for (index, entry) in found.entries.range(found.in_snapshot().next_index()..) {
         if let EntryPayload::Normal(Command(bytes)) = &entry.payload {
-            drop(store.apply(*index, bytes));
+            replay(&mut store, *index, bytes)?;
         }
     }
     let last = log_id(vote.leader_id.term, found.last().next_index().max(store.index() + 1));

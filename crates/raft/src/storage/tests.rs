@@ -22,7 +22,7 @@ fn vote() -> Vote {
 fn filled(has_peers: bool) -> (TempDir, RaftFiles) {
     let dir = tempfile::tempdir().unwrap();
     let files = RaftFiles::new(dir.path());
-    let (mut writer, _) = Writer::open(files.verify().unwrap()).unwrap();
+    let mut writer = Writer::open(&mut files.verify().unwrap()).unwrap();
     writer.set_owner(Owner { id: OWN, has_peers });
     writer.set_vote(vote()).unwrap();
     let meta = SnapshotMeta { last_log_id: Some(log_id(3, 9)), ..SnapshotMeta::default() };

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::WalError;
 
 /// Delay before a write to a full disk is repeated.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// State of the disk, shared by the writer and the Raft node.
 #[derive(Debug, Default)]
@@ -25,32 +25,55 @@ impl Space {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    /// Sets whether the writer waits for room. It does not while the server starts or stops.
+    /// Sets whether the writer waits for room. It does not while the server stops.
     pub fn set_may_wait(&self, may_wait: bool) {
         self.may_wait.store(may_wait, Ordering::Relaxed);
     }
 
-    /// Repeats an operation while the disk is full. Blocks the thread.
-    pub(super) fn retry<T>(&self, mut operation: impl FnMut() -> Result<T, WalError>) -> Result<T, WalError> {
-        loop {
-            let result = operation();
-            match &result {
-                Err(error @ WalError::Io { act, source, .. })
-                    if is_full(source) && *act != "sync" && self.may_wait.load(Ordering::Relaxed) =>
-                {
-                    if !self.is_full.swap(true, Ordering::Relaxed) {
-                        tracing::error!(target: "agent::server", %error, "this server refuses writes until its disk has room");
-                    }
-                    std::thread::sleep(RETRY_PAUSE);
-                }
-                _ => {
-                    if self.is_full.swap(false, Ordering::Relaxed) && result.is_ok() {
-                        tracing::info!(target: "agent::server", "the disk has room again");
-                    }
-                    return result;
-                }
+    /// Records whether the writer is waiting for room.
+    pub(crate) fn set_full(&self, cause: Option<&dyn std::fmt::Display>) {
+        match (self.is_full.swap(cause.is_some(), Ordering::Relaxed), cause) {
+            (false, Some(error)) => {
+                tracing::error!(target: "agent::server", %error, "this server refuses writes until its disk has room");
+            }
+            (true, None) => tracing::info!(target: "agent::server", "the disk has room again"),
+            (false, None) | (true, Some(_)) => {}
+        }
+    }
+
+    /// Takes the result of an operation. Returns `None` if it must be repeated when there is room.
+    pub(crate) fn unless_full<T>(&self, result: Result<T, WalError>) -> Result<Option<T>, WalError> {
+        match result {
+            Ok(done) => {
+                self.set_full(None);
+                Ok(Some(done))
+            }
+            Err(error) if error.can_be_repeated() && self.may_wait.load(Ordering::Relaxed) => {
+                self.set_full(Some(&error));
+                Ok(None)
+            }
+            Err(error) => {
+                self.is_full.store(false, Ordering::Relaxed);
+                Err(error)
             }
         }
+    }
+
+    /// Repeats an operation while the disk is full. Blocks the thread.
+    pub(crate) fn retry<T>(&self, mut operation: impl FnMut() -> Result<T, WalError>) -> Result<T, WalError> {
+        loop {
+            if let Some(done) = self.unless_full(operation())? {
+                return Ok(done);
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+}
+
+impl WalError {
+    /// Returns whether an operation other than a sync has failed for lack of space.
+    pub(super) fn can_be_repeated(&self) -> bool {
+        matches!(self, Self::Io { act, source, .. } if is_full(source) && !act.starts_with("sync"))
     }
 }
 

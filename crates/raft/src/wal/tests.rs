@@ -46,7 +46,8 @@ fn entry(random: &mut StdRng, term: u64, index: u64) -> Entry {
 }
 
 fn open(path: &Path) -> Result<(Writer, recovery::Recovered), WalError> {
-    Writer::open_sized(recovery::verify(LogDir::at(path), &path.join("receipt"), TAIL_BYTES_MAX)?, 2000)
+    let mut log = recovery::verify(LogDir::at(path), &path.join("receipt"), TAIL_BYTES_MAX)?;
+    Ok((Writer::open_sized(&mut log, 2000)?, log.found))
 }
 
 fn read_all(path: &Path, found: &recovery::Recovered) -> Vec<Entry> {

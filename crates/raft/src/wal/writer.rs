@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::files::{LogDir, failed, write_at};
 use super::receipt::{Owner, Receipt, boot_id};
 use super::record::{self, HEADER_BYTES, Header, LogMetadata, Record};
-use super::recovery::{Position, Recovered, VerifiedLog};
+use super::recovery::{Position, VerifiedLog};
 use super::space::Space;
 use super::{SEGMENT_BYTES, WalError};
 use crate::private;
@@ -71,26 +71,29 @@ impl ReceiptFile {
 }
 
 impl Writer {
-    /// Continues a log and returns its content.
+    /// Continues a log. After a failure for lack of space, this can be repeated with the same `log`, which records the
+    /// completed steps.
     ///
     /// # Errors
     /// See [`WalError`].
-    pub fn open(log: VerifiedLog) -> Result<(Self, Recovered), WalError> {
+    pub fn open(log: &mut VerifiedLog) -> Result<Self, WalError> {
         let segment_bytes =
             if fault_injection::is_simulated() { fault_injection::SEGMENT_BYTES } else { SEGMENT_BYTES };
         Self::open_sized(log, segment_bytes)
     }
 
-    pub(super) fn open_sized(log: VerifiedLog, segment_bytes: u64) -> Result<(Self, Recovered), WalError> {
+    pub(super) fn open_sized(log: &mut VerifiedLog, segment_bytes: u64) -> Result<Self, WalError> {
         let VerifiedLog { dir, receipt_path, receipt, found } = log;
         let dir = LogDir::open(dir.path())?;
-        let mut receipt = ReceiptFile::open(receipt_path, receipt)?;
+        let mut receipt = ReceiptFile::open(receipt_path.clone(), receipt.clone())?;
         receipt.content.last = receipt.content.last.max(found.last);
         if let Some(path) = found.headless.map(|sequence| dir.segment(sequence)) {
             std::fs::remove_file(&path).map_err(failed("remove", &path))?;
+            found.headless = None;
         }
         if let Some(last) = found.segments.last() {
             complete(&dir, last.sequence, last.nonce, found.open_end)?;
+            found.open_end = None;
         }
         let sequence = found.segments.last().map_or(1, |last| last.sequence + 1);
         let (file, path, header) = begin(&dir, sequence)?;
@@ -113,14 +116,16 @@ impl Writer {
         };
         writer.put(&Record::LogMetadata(writer.marks.clone()));
         writer.commit()?;
-        writer.discard_purged()?;
-        Ok((writer, found))
+        match writer.discard_purged() {
+            // The receipt names the new segment by now, so it must not be created again. The next purge continues.
+            Err(error) if error.can_be_repeated() => Ok(writer),
+            done => done.map(|()| writer),
+        }
     }
 
-    /// Returns the state of the disk.
-    #[must_use]
-    pub fn space(&self) -> Arc<Space> {
-        self.space.clone()
+    /// Makes the writer wait for room as `space` allows, and report it there.
+    pub fn set_space(&mut self, space: Arc<Space>) {
+        self.space = space;
     }
 
     /// Continues with a new segment and a new receipt, because the current files may be damaged.

@@ -9,7 +9,9 @@ use backend::Backend;
 use model::{Key, MemberStatus};
 use raft::node::{NewServer, RaftNode};
 use raft::settings::RaftSettings;
+use rpc::calls::{Handler, Verdict};
 use rpc::directory::{Directory, KnownServer};
+use rpc::frame::ConnectionKind;
 use rpc::listener::{Admission, Listener};
 use rpc::pool::ConnectionPool;
 use server::request::{
@@ -41,10 +43,47 @@ pub struct Options {
     pub snapshot_threshold: Option<u64>,
     pub trailing_logs: Option<u64>,
     pub multiplier: Option<u32>,
+    pub level: Option<state::Level>,
+    pub compare_interval: Option<Duration>,
+    pub loses: Option<Loses>,
+}
+
+/// Function that returns whether a call of this method is lost on its way to the server.
+pub type Loses = Arc<dyn Fn(u8) -> bool + Send + Sync>;
+
+struct LossyHandler(RpcHandler, Option<Loses>);
+
+impl Handler for LossyHandler {
+    fn is_for_servers(&self, method: u8) -> bool {
+        self.0.is_for_servers(method)
+    }
+
+    fn has_server_at(&self, address: std::net::IpAddr) -> bool {
+        self.0.has_server_at(address)
+    }
+
+    fn is_authenticated(&self, head: &[u8]) -> bool {
+        self.0.is_authenticated(head)
+    }
+
+    fn confirm(&self, head: &[u8]) -> impl Future<Output = Verdict> + Send {
+        self.0.confirm(head)
+    }
+
+    fn handle(&self, kind: ConnectionKind, method: u8, payload: bytes::Bytes) -> rpc::calls::Answer {
+        if self.1.as_ref().is_some_and(|loses| loses(method)) {
+            return Box::pin(std::future::ready(bytes::Bytes::new()));
+        }
+        self.0.handle(kind, method, payload)
+    }
 }
 
 impl TestServer {
     pub async fn start(id: Uuid, options: &Options) -> Self {
+        Self::start_with(id, options, state::Store::new()).await
+    }
+
+    pub async fn start_with(id: Uuid, options: &Options, store: state::Store) -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
         let pool = ConnectionPool::new();
@@ -56,9 +95,12 @@ impl TestServer {
         settings.snapshot_interval = Duration::from_millis(10);
         settings.trailing_logs = options.trailing_logs.unwrap_or(settings.trailing_logs);
         settings.multiplier = options.multiplier.unwrap_or(settings.multiplier);
-        let raft = RaftNode::start(settings, state::Store::new(), directory.clone(), pool.clone()).await.unwrap();
+        settings.level = options.level.unwrap_or(settings.level);
+        settings.compare_interval = options.compare_interval.unwrap_or(settings.compare_interval);
+        let raft = RaftNode::start(settings, store, directory.clone(), pool.clone()).await.unwrap();
         let local = Arc::new(Server::new("dc1", raft.clone(), pool, directory.clone()));
-        let listener = Listener::run(socket, id, Admission::default(), RpcHandler(local.clone())).unwrap();
+        let handler = LossyHandler(RpcHandler(local.clone()), options.loses.clone());
+        let listener = Listener::run(socket, id, Admission::default(), handler).unwrap();
         Self { id, address, directory, backend: Backend::new(local.clone()), local, raft, _listener: listener }
     }
 

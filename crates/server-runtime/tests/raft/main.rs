@@ -3,5 +3,6 @@
 
 mod cluster;
 mod harness;
+mod levels;
 mod rpc;
 mod single;

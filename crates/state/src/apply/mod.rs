@@ -17,6 +17,7 @@ pub(crate) use txn::{apply_operation, is_deletion, read_all, registration_of};
 
 use crate::authorization::Authorization;
 use crate::command::{Command, CommandError, DeleteIntention};
+use crate::level::Level;
 use crate::outcome::Outcome;
 use crate::tables::Draft;
 
@@ -82,9 +83,7 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
         Command::Autopilot(change) => Outcome::Bool(draft.put_autopilot(index, change)),
         Command::Restore(change) => Outcome::from_result(restore::apply_restore(draft, index, change)),
         Command::PutConfigEntry(body) => Outcome::Bool(draft.put_config_entry(index, body.entry, body.cas)),
-        Command::DeleteConfigEntry(body) => {
-            Outcome::Bool(draft.delete_config_entry(index, body.kind, &body.name, body.cas))
-        }
+        Command::DeleteConfigEntry(it) => Outcome::Bool(draft.delete_config_entry(index, it.kind, &it.name, it.cas)),
         Command::PutIntention(intention) => Outcome::from_result(draft.put_intention(index, &intention)),
         Command::DeleteIntention(DeleteIntention { id, source_name, destination_name }) => {
             let wanted = Intention { id, source_name, destination_name, ..Intention::default() };
@@ -106,8 +105,14 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
             draft.delete_peering(index, &body.name, &body.id);
             Outcome::Bool(true)
         }
+        Command::Checkpoint(level) => raise_level(draft, level),
         Command::ImportServices(body) => {
             Outcome::Bool(draft.import_services(index, &body.name, &body.id, body.services, &body.removed))
         }
     }
+}
+
+fn raise_level(draft: &mut Draft, level: Level) -> Outcome {
+    draft.tables.level = draft.tables.level.max(level);
+    Outcome::Bool(true)
 }

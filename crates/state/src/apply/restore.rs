@@ -36,6 +36,7 @@ pub(crate) fn apply_restore(draft: &mut Draft, index: u64, change: RestoreChange
             tables.restored.index = next;
             tables.index = next;
             tables.staged = None;
+            tables.level = draft.tables.level;
             // Keep the secret that the servers share, unless the snapshot contains it. Snapshots of Consul servers do
             // not.
             tables.acl.server_secret = tables.acl.server_secret.take().or(draft.tables.acl.server_secret.take());

@@ -30,6 +30,7 @@ use model::{
 };
 
 use crate::instance::Instance;
+use crate::level::Level;
 use crate::radix::{Stamp, Tree};
 use crate::restore::{Restored, Staged};
 use crate::watch::Changes;
@@ -45,6 +46,8 @@ pub use peerings::Imported;
 pub(crate) struct Tables {
     /// Index of the last applied command.
     pub(crate) index: u64,
+    /// Feature level of the cluster.
+    pub(crate) level: Level,
     /// Autopilot configuration.
     pub(crate) autopilot: Option<Arc<AutopilotConfig>>,
     /// Effect of restores on indexes.

@@ -1,0 +1,331 @@
+//! The leader's regular survey of all servers: their feature levels, and the digests of their states.
+//!
+//! The leader raises the [`Level`] of the cluster when every member has reported that it supports the new one. To
+//! compare states, it appends a checkpoint to the log. Each server computes a digest of its state at that entry in the
+//! background, and reports it in the next survey.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufWriter, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::version::CONCORD_VERSION;
+use rpc::frame::ConnectionKind;
+use rpc::limits::{CALL_TIMEOUT, SURVEY_INTERVAL, SURVEY_TIMEOUT};
+use rpc::message::{self, Method};
+use rpc::pool::{ConnectionPool, Target};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use server::request::{ErrorKind, RequestError};
+use state::{Authorization, Command, Level};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use crate::blocking::run_blocking;
+use crate::node::{ProposeError, RaftNode};
+use crate::types::{Peer, PeerId};
+
+/// Delay before a new leader repeats a survey whose result it could not write yet.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Response of a server to a survey.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Status {
+    /// Highest level that it supports.
+    level: Level,
+    /// Version of its program. Other versions may encode the same state differently.
+    version: String,
+    digest: Option<Digest>,
+}
+
+/// SHA-256 hash of the state at a checkpoint.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Digest {
+    index: u64,
+    hash: String,
+}
+
+/// Result of the last comparison of states.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Comparison {
+    /// Index of the checkpoint.
+    pub index: u64,
+    /// Number of servers that were compared, including the leader.
+    pub compared: usize,
+    /// Names of the servers whose state differs from the most common one.
+    pub diverged: Vec<String>,
+}
+
+/// State of the surveys on one server.
+pub(crate) struct Survey {
+    level: Level,
+    pool: ConnectionPool,
+    /// State at the last checkpoint, until its digest is computed.
+    pending: Mutex<Option<state::Snapshot>>,
+    has_pending: Notify,
+    digest: Mutex<Option<Digest>>,
+    comparison: Mutex<Comparison>,
+    /// True if a member runs a program that knows no levels.
+    has_first_level: AtomicBool,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Survey {
+    pub fn new(level: Level, pool: ConnectionPool) -> Arc<Self> {
+        Arc::new(Self {
+            level,
+            pool,
+            pending: Mutex::default(),
+            has_pending: Notify::new(),
+            digest: Mutex::default(),
+            comparison: Mutex::default(),
+            has_first_level: AtomicBool::new(false),
+        })
+    }
+
+    /// Returns the highest level that this server supports.
+    pub fn level(&self) -> Level {
+        self.level
+    }
+
+    /// Returns the response of this server.
+    pub fn status(&self) -> Status {
+        Status { level: self.level, version: CONCORD_VERSION.to_owned(), digest: lock(&self.digest).clone() }
+    }
+
+    /// Schedules the digest of the state at a checkpoint.
+    pub fn checkpoint(&self, state: state::Snapshot) {
+        *lock(&self.pending) = Some(state);
+        self.has_pending.notify_one();
+    }
+
+    async fn compute_digests(&self) {
+        loop {
+            self.has_pending.notified().await;
+            let Some(state) = lock(&self.pending).take() else { continue };
+            match run_blocking(move || digest(&state)).await.and_then(|digest| digest) {
+                Ok(digest) => *lock(&self.digest) = Some(digest),
+                Err(error) => tracing::warn!(target: "agent::server", %error, "failed to compute the state digest"),
+            }
+        }
+    }
+}
+
+struct Hasher(ring::digest::Context);
+
+impl Write for Hasher {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn digest(state: &state::Snapshot) -> io::Result<Digest> {
+    let mut writer = BufWriter::new(Hasher(ring::digest::Context::new(&ring::digest::SHA256)));
+    state.write_to(&mut writer)?;
+    let Hasher(hasher) = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
+    Ok(Digest { index: state.index(), hash: model::hex(hasher.finish()) })
+}
+
+/// Compares the servers that have a digest of the same checkpoint as the leader, from the same version.
+fn compare(own: &Status, all: &[(String, Option<Status>)]) -> Option<Comparison> {
+    let Digest { index, hash: own_hash } = own.digest.as_ref()?;
+    let mut groups: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (name, status) in all {
+        let digest = status.as_ref().filter(|it| it.version == own.version).and_then(|it| it.digest.as_ref());
+        if let Some(digest) = digest.filter(|digest| digest.index == *index) {
+            groups.entry(&digest.hash).or_default().push(name.clone());
+        }
+    }
+    let compared = groups.values().map(Vec::len).sum();
+    let common = *groups.iter().max_by_key(|(hash, names)| (names.len(), **hash == own_hash))?.0;
+    groups.remove(common);
+    Some(Comparison { index: *index, compared, diverged: groups.into_values().flatten().collect() })
+}
+
+impl RaftNode {
+    /// Starts the tasks, which run until Raft stops.
+    pub(crate) fn start_surveys(&self) {
+        let node = self.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                _ = node.stopped() => {}
+                () = node.survey.compute_digests() => {}
+                () = node.survey_while_leading() => {}
+            }
+        });
+    }
+
+    /// Returns the feature level of the cluster, as far as this server has applied the log.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        self.reader().load().level()
+    }
+
+    /// Returns the last comparison of states that this server has made as the leader.
+    #[must_use]
+    pub fn comparison(&self) -> Comparison {
+        lock(&self.survey.comparison).clone()
+    }
+
+    /// Returns the form of a command that all servers apply in the same way.
+    pub(crate) async fn for_all_servers(&self, command: Bytes) -> Result<Bytes, ProposeError> {
+        if Level::of(&command) > Level::FIRST {
+            Box::pin(self.require_level(Level::of(&command))).await?;
+        }
+        // Such a server would apply a command that the others skip. The leader has authorized it, which is all that
+        // this server would do as the leader.
+        if self.survey.has_first_level.load(Ordering::Relaxed) {
+            return Ok(Authorization::remove(&command).map_or(command, Bytes::from));
+        }
+        Ok(command)
+    }
+
+    /// Checks that the cluster has a level, and raises it if all servers support it.
+    pub(crate) async fn require_level(&self, needed: Level) -> Result<(), ProposeError> {
+        if needed <= self.level() {
+            return Ok(());
+        }
+        if !self.leadership().is_local() {
+            return Err(ProposeError::NotLeader);
+        }
+        let all = self.ask_members().await;
+        self.raise_level(&all).await?;
+        if needed <= self.level() {
+            return Ok(());
+        }
+        let lacking = all.iter().filter(|(_, status)| status.as_ref().is_none_or(|status| status.level < needed));
+        let names: Vec<&str> = lacking.map(|(name, _)| name.as_str()).collect();
+        let text = format!(
+            "this needs feature level {needed} on all servers: upgrade, start or remove {}; nothing was changed",
+            names.join(", ")
+        );
+        Err(ProposeError::Failed(RequestError::new(ErrorKind::Failed, text)))
+    }
+
+    /// Raises the level to the highest one that all servers support. One that has not responded supports nothing new.
+    async fn raise_level(&self, all: &[(String, Option<Status>)]) -> Result<(), ProposeError> {
+        let levels = all.iter().map(|(_, status)| status.as_ref().map_or(Level::FIRST, |status| status.level));
+        let Some(level) = levels.min().filter(|level| *level > self.level()) else { return Ok(()) };
+        self.append(Command::Checkpoint(level).encode().into(), CALL_TIMEOUT).await?;
+        tracing::info!(target: "agent::server", %level, "all servers support a new feature level, and use it from now on");
+        Ok(())
+    }
+
+    /// Returns the names of all members with their responses.
+    async fn ask_members(&self) -> Vec<(String, Option<Status>)> {
+        let members = self.metrics().membership_config;
+        let asked = members.nodes().map(|(id, peer)| async move {
+            let name = if peer.name.is_empty() { id.to_string() } else { peer.name.clone() };
+            (name, self.ask(*id, peer).await)
+        });
+        let all = futures::future::join_all(asked).await;
+        let has_first = all.iter().any(|(_, status)| status.as_ref().is_some_and(|it| it.level == Level::FIRST));
+        // An older server that restarts still applies the commands of the meantime.
+        if has_first || all.iter().all(|(_, status)| status.is_some()) {
+            self.survey.has_first_level.store(has_first, Ordering::Relaxed);
+        }
+        all
+    }
+
+    async fn ask(&self, id: PeerId, peer: &Peer) -> Option<Status> {
+        if id.0 == self.settings.id {
+            return Some(self.survey.status());
+        }
+        let address = self.directory.address(&id.to_server_id()).unwrap_or(peer.address);
+        let target = Target { address, server: Some(id.0), connection_kind: ConnectionKind::Snapshots };
+        let response = self.survey.pool.call(target, Method::Status as u8, Bytes::new(), SURVEY_TIMEOUT).await.ok()?;
+        // Programs that know no levels do not know this method either.
+        Some(message::decode::<Result<Status, IgnoredAny>>(&response).ok()?.unwrap_or_default())
+    }
+
+    async fn survey_while_leading(&self) {
+        let mut leadership = self.leadership();
+        while leadership.wait_for(|state| state.is_local).await.is_ok() {
+            tokio::select! {
+                biased;
+                _ = leadership.wait_for(|state| !state.is_local) => {}
+                () = self.survey_regularly() => {}
+            }
+            *lock(&self.survey.comparison) = Comparison::default();
+            self.survey.has_first_level.store(false, Ordering::Relaxed);
+        }
+    }
+
+    async fn survey_regularly(&self) {
+        let interval = self.settings.compare_interval;
+        let mut due = Instant::now() + interval;
+        loop {
+            let all = self.ask_members().await;
+            if matches!(self.raise_level(&all).await, Err(ProposeError::NotLeader)) {
+                sleep(RETRY_PAUSE).await;
+                continue;
+            }
+            self.record(compare(&self.survey.status(), &all));
+            if Instant::now() >= due && all.len() > 1 && self.level() >= Level::CHECKPOINTS {
+                due = Instant::now() + interval;
+                if let Err(ProposeError::Failed(error)) =
+                    self.propose(Command::Checkpoint(self.level()).encode().into()).await
+                {
+                    tracing::warn!(target: "agent::server", %error, "failed to compare the states, will retry");
+                }
+            }
+            sleep(SURVEY_INTERVAL.min(interval / 4)).await;
+        }
+    }
+
+    fn record(&self, comparison: Option<Comparison>) {
+        let Some(new) = comparison else { return };
+        let mut last = lock(&self.survey.comparison);
+        // A server that has not finished its digest yet has not recovered.
+        let is_incomplete = new.compared < last.compared && new.diverged.len() < last.diverged.len();
+        if *last == new || (is_incomplete && new.compared < self.metrics().membership_config.nodes().count()) {
+            return;
+        }
+        if !new.diverged.is_empty() {
+            tracing::error!(
+                target: "agent::server", servers = new.diverged.join(", "), index = new.index,
+                "the state of these servers differs from that of the others: see docs/recovery.md"
+            );
+        }
+        *last = new;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(version: &str, index: u64, hash: &str) -> Status {
+        let digest = Some(Digest { index, hash: hash.to_owned() });
+        Status { level: Level::SUPPORTED, version: version.to_owned(), digest }
+    }
+
+    /// The first server is the leader.
+    fn diverged(all: &[Status]) -> Vec<String> {
+        let named: Vec<_> = all.iter().enumerate().map(|(name, it)| (name.to_string(), Some(it.clone()))).collect();
+        compare(&all[0], &named).expect("the leader has a digest").diverged
+    }
+
+    #[test]
+    fn the_minority_has_diverged_even_if_it_leads() {
+        assert_eq!(diverged(&[status("1", 5, "a"), status("1", 5, "b"), status("1", 5, "b")]), ["0"]);
+        assert_eq!(diverged(&[status("1", 5, "a"), status("1", 5, "b")]), ["1"]);
+    }
+
+    #[test]
+    fn other_checkpoints_and_versions_are_not_compared() {
+        assert!(diverged(&[status("1", 5, "a"), status("1", 4, "b"), status("2", 5, "b")]).is_empty());
+    }
+}

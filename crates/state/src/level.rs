@@ -1,0 +1,64 @@
+//! Feature levels, which keep servers of different versions in the same state.
+//!
+//! The first byte of a command is the level that a server needs to apply it. The level of a cluster is the highest one
+//! in its log. The leader raises it once all servers support the new level, and proposes nothing above it.
+//!
+//! | level | adds |
+//! |---|---|
+//! | 1 | the commands of the programs before version 0.1 |
+//! | 2 | [`crate::Command::Checkpoint`]; all servers check the [`crate::Authorization`] of a command |
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Set of commands and fields that a server can apply. Each level includes the lower ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Level(pub u8);
+
+/// Data of a level that this server does not support.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the data has feature level {needed}, and this server supports levels up to {supported}: run the version of the \
+     other servers, or see docs/upgrading.md for the way back"
+)]
+pub struct UnsupportedLevel {
+    needed: Level,
+    supported: Level,
+}
+
+impl Level {
+    /// Level of a new cluster, and of programs that know no levels.
+    pub const FIRST: Self = Self(1);
+    /// Level from which servers compare their states and check authorizations.
+    pub const CHECKPOINTS: Self = Self(2);
+    /// Highest level of this program.
+    pub const SUPPORTED: Self = Self::CHECKPOINTS;
+
+    /// Returns the level of an encoded command.
+    #[must_use]
+    pub fn of(command: &[u8]) -> Self {
+        command.first().copied().map_or(Self::FIRST, Self)
+    }
+
+    /// Checks that a server of this level can use data of the level `needed`.
+    ///
+    /// # Errors
+    /// Returns an error if it cannot. It must stop then, because its state would differ if it skipped the data.
+    pub fn admit(self, needed: Self) -> Result<(), UnsupportedLevel> {
+        if needed <= self { Ok(()) } else { Err(UnsupportedLevel { needed, supported: self }) }
+    }
+}
+
+impl Default for Level {
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
