@@ -33,6 +33,7 @@ mod service_manager;
 mod snapshot_agent;
 mod stalls;
 mod tls;
+mod upgrades;
 mod vulnerabilities;
 mod walkthrough;
 mod wan;
