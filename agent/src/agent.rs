@@ -234,6 +234,13 @@ async fn use_new_settings(
     parts.dns.store(Arc::new(parts.dns.load().reconfigured(&config)));
     parts.tokens.configure(config.acl.tokens.clone());
     metrics::refilter(&config);
+    if let Some(server) = &parts.server {
+        server.raft().set_compaction(raft::compaction::Compaction {
+            threshold: config.raft_snapshot_threshold,
+            interval: config.raft_snapshot_interval,
+            trailing_logs: config.raft_trailing_logs,
+        });
+    }
     parts.local.reconfigure(&config.node_meta, config.discard_check_output);
     let (services, checks) = start::definitions(&config, &parts.tokens).map_err(|error| error.to_string())?;
     parts.local.reload(&services, &checks).await.map_err(|error| error.to_string())?;

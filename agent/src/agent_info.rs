@@ -98,6 +98,7 @@ pub(crate) fn context(config: &Config, rendered: Json, handles: Handles<'_>) -> 
             node_id: local.node().id.to_string(),
             server: config.server,
             xds_port: config.xds.addrs.first().map_or(-1, |address| address.port().into()),
+            xds_tls_port: config.grpc_tls_addrs().first().map_or(-1, |address| address.port().into()),
         },
         debug_config: debug_config(config, rendered, &local.node().id),
         more_stats: Box::new(move || more_stats(raft.as_ref(), &members)),
@@ -132,6 +133,12 @@ fn debug_config(config: &Config, mut debug_config: Json, id: &NodeId) -> Json {
     debug_config["NodeID"] = json!(id);
     debug_config["Version"] = CONSUL_API_VERSION.into();
     debug_config["VersionPrerelease"] = "".into();
+    // The default port may have been in use.
+    if config.grpc_tls_addrs().is_empty() {
+        debug_config["GRPCTLSPort"] = json!(-1);
+        debug_config["GRPCTLSAddrs"] = json!([]);
+    }
+    debug_config["BuildDate"] = model::version::BUILD_DATE.into();
     debug_config["Revision"] = "".into();
     for (name, time) in raft_times(config.performance.raft_multiplier) {
         debug_config[name] = format_duration(time).into();

@@ -12,5 +12,6 @@ mod serf_pools;
 #[cfg(test)]
 mod simulation;
 pub mod start;
-pub mod systemd;
+pub mod state_metrics;
+mod systemd;
 mod tasks;

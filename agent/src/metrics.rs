@@ -34,6 +34,8 @@ pub(crate) fn start(config: &Config, tasks: &Tasks, tls: &Arc<AgentTls>) {
     let runtime = tokio::runtime::Handle::current();
     telemetry::collect(move |gauges| {
         telemetry::collect_process(gauges);
+        let labels = vec![("version", model::version::CONSUL_API_VERSION.to_owned()), ("pre_release", String::new())];
+        gauges.push(Gauge { labels, ..Gauge::new("version", 1.0) });
         gauges.push(Gauge::new("runtime.num_goroutines", runtime.metrics().num_alive_tasks() as f64));
     });
     collect_certificates(tls.clone());
@@ -102,6 +104,20 @@ fn collect_certificates(tls: Arc<AgentTls>) {
     telemetry::collect(move |gauges| {
         if let Some(left) = tls.expires_in() {
             gauges.push(Gauge::new("agent.tls.cert.expiry", left.as_secs_f64()));
+        }
+    });
+}
+
+/// Registers the gauges for the caches, and for the seconds until the leaf certificates of each service expire.
+pub(crate) fn collect_caches(state: Arc<http_api::HttpState>) {
+    telemetry::collect(move |gauges| {
+        let entries = state.cache.len() + state.leaf_certificates.len();
+        gauges.push(Gauge::new("consul.cache.entries_count", entries as f64));
+        gauges.push(Gauge::new("leaf-certs.entries_count", state.leaf_certificates.len() as f64));
+        for (service, ends) in state.leaf_certificates.expiries() {
+            let left = ends.duration_since(std::time::SystemTime::now()).unwrap_or_default();
+            let labels = vec![("datacenter", state.datacenter.clone()), ("service", service)];
+            gauges.push(Gauge { labels, ..Gauge::new("leaf-certs.cert_expiry", left.as_secs() as f64) });
         }
     });
 }

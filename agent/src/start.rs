@@ -3,7 +3,7 @@
 //! All sockets are bound before the agent announces itself, so that a port in use is an error instead of a partly
 //! started agent.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener as StdListener};
+use std::net::{IpAddr, Ipv4Addr, TcpListener as StdListener};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
@@ -35,7 +35,6 @@ use serf::join::{self, Resolver, RetryJoin};
 use serf::{Pool, PoolEvent, coordinates, member_tags};
 use server_runtime::peering;
 use server_runtime::peering::listener::ProxyConnection;
-use telemetry::Gauge;
 use telemetry::audit::Audit;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
@@ -160,7 +159,7 @@ pub(crate) async fn start(
     if let Some(server) = &server {
         server.spawn_tasks(&tasks, &lan, &config, &tokens);
     }
-    collect_metrics(&tasks, &lan, server.as_ref().map(RunningServer::raft));
+    collect_metrics(&tasks, &lan, server.as_ref().map(RunningServer::raft), &config.datacenter);
     let acl_resolver =
         AclResolver::new((&config.acl).into(), NodeName::new(&config.node_name), tokens.clone(), backend.clone());
     let settings = agent_info::local_settings(&config, &id, tokens.clone());
@@ -218,12 +217,13 @@ fn start_coordinate_updates(config: &Config, tasks: &Tasks, lan: &Pool, backend:
 }
 
 /// Starts collecting the metrics of gossip and Raft.
-fn collect_metrics(tasks: &Tasks, lan: &Pool, raft: Option<&RaftNode>) {
+fn collect_metrics(tasks: &Tasks, lan: &Pool, raft: Option<&RaftNode>, datacenter: &str) {
     metrics::collect(lan, raft);
     tasks.spawn(metrics::follow_members(lan.clone()));
     tasks.spawn(metrics::follow_queues(lan.clone()));
     if let Some(raft) = raft {
         tasks.spawn(metrics::follow_raft(raft.clone()));
+        tasks.spawn(crate::state_metrics::follow(raft.clone(), datacenter.to_owned()));
     }
 }
 
@@ -343,16 +343,35 @@ impl WatchRunner {
     /// Replaces the running watches by those of a configuration. They send their requests to this agent over HTTP.
     pub(crate) fn replace(&self, config: &Config) -> Result<()> {
         let planned = watch::run::plan(&config.watches).map_err(|error| anyhow::anyhow!("{error}"))?;
-        let address = config.http_addrs().into_iter().next().map(|mut address| {
-            if address.ip().is_unspecified() {
-                let localhost = if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
-                address.set_ip(localhost);
-            }
-            address.to_string()
-        });
         let tls = Arc::new(CheckTls::new(TlsSettings::default()));
-        self.0.replace(planned, address.as_deref(), &tls).map_err(|error| anyhow::anyhow!("{error}"))
+        self.0.replace(planned, || own_client(config), &tls).map_err(|error| anyhow::anyhow!("{error}"))
     }
+}
+
+/// Returns a client for this agent's own API: over HTTP, or else a Unix socket, or else HTTPS.
+fn own_client(config: &Config) -> Result<client::Client, String> {
+    let reachable = |scheme: &str, addresses: Vec<std::net::SocketAddr>| {
+        let mut address = *addresses.first()?;
+        if address.ip().is_unspecified() {
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        Some(format!("{scheme}://{address}"))
+    };
+    let socket = config.addresses.http_sockets.first().filter(|_| config.ports.http.is_some());
+    let socket =
+        socket.and_then(|path| std::path::absolute(path).ok()).map(|path| format!("unix://{}", path.display()));
+    let address =
+        reachable("http", config.http_addrs()).or(socket).or_else(|| reachable("https", config.https_addrs()));
+    let address = address.ok_or("watches need the HTTP API of the agent; set ports.http or ports.https")?;
+    let https = &config.tls.https;
+    let tls = TlsSettings {
+        ca_file: https.ca_file.clone(),
+        ca_path: https.ca_path.clone(),
+        cert_file: https.cert_file.clone(),
+        key_file: https.key_file.clone(),
+        ..TlsSettings::default()
+    };
+    client::Client::with_tls(&address, &tls).map_err(|error| error.to_string())
 }
 
 /// Returns the services and checks in the configuration files.
@@ -505,11 +524,7 @@ fn start_interfaces(
         },
         policy,
     });
-    let token_dir = state.clone();
-    telemetry::collect(move |gauges| {
-        let entries = token_dir.cache.len() + token_dir.leaf_certificates.len();
-        gauges.push(Gauge::new("consul.cache.entries_count", entries as f64));
-    });
+    metrics::collect_caches(state.clone());
     tasks.spawn_critical(xds_server::serve(shared_with_proxies(config, &state), sockets.xds, tasks.stop.clone()));
     tasks.spawn_critical(http_api::serve(state, sockets.http, sockets.http_connections, tasks.stop.clone()));
     let dns_handler = dns_server::server_of(config, backend.clone(), acl_resolver.shared_tokens());

@@ -17,7 +17,7 @@ impl Access {
     /// Parses the access level in a rule. Returns `None` for an unknown word.
     #[must_use]
     pub fn parse(word: &str) -> Option<Self> {
-        match word {
+        match word.to_ascii_lowercase().as_str() {
             "deny" => Some(Self::Deny),
             "read" => Some(Self::Read),
             "list" => Some(Self::List),

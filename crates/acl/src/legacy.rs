@@ -4,18 +4,21 @@ use crate::rules::{Rules, RulesError, Syntax};
 
 const WORDS: [&str; 7] = ["agent", "event", "key", "node", "query", "service", "session"];
 
-/// Translates legacy rules to equivalent rules in the current syntax. Comments are preserved, and each setting of a
-/// block gets its own line.
+/// Translates legacy rules to equivalent rules in the current syntax. Each setting of a block gets its own line.
+/// Comments are preserved if the rules are HCL with one block per line.
 ///
 /// # Errors
 /// Returns an error if the text is not a valid set of rules.
 pub fn translate(text: &str) -> Result<String, RulesError> {
-    Rules::parse_stored(text, Syntax::Legacy)?;
+    let rules = Rules::parse_stored(text, Syntax::Legacy)?;
     let mut out = String::new();
     let mut depth = 0_usize;
     let mut at_line_start = true;
     for token in tokens(text) {
         write_token(&mut out, token, &mut depth, &mut at_line_start);
+    }
+    if text.trim_start().starts_with('{') || Rules::parse_stored(&out, Syntax::Current).as_ref() != Ok(&rules) {
+        out = rules.to_string();
     }
     Ok(out.trim_end().to_owned())
 }
@@ -106,6 +109,22 @@ mod tests {
         let quoted = translate("key \"${a \"b\"}\" { policy = \"read\" }").expect("rules");
         assert_eq!(quoted, "key_prefix \"${a \"b\"}\" {\n  policy = \"read\"\n}");
         assert!(translate("key \"a\" {").is_err());
+    }
+
+    #[test]
+    fn every_spelling_is_translated() {
+        for text in [
+            r#"{"key": {"a": {"policy": "deny"}}, "operator": "read"}"#,
+            r#""key" "a" { "policy" = "deny" } operator = "read""#,
+            r#"operator = "read" KEY a { policy = "DENY" }"#,
+            r#"/* old */ key "a" { policy = "deny" } operator = "read""#,
+        ] {
+            let expected = "key_prefix \"a\" {\n  policy = \"deny\"\n}\n\noperator = \"read\"";
+            assert_eq!(translate(text).expect("rules"), expected, "{text}");
+        }
+        let odd = r#"{"service": {"${a\"\n": {"policy": "read", "intentions": "write"}}}"#;
+        let translated = translate(odd).expect("rules");
+        assert_eq!(Rules::parse(&translated, Syntax::Current), Rules::parse(odd, Syntax::Legacy));
     }
 
     proptest::proptest! {

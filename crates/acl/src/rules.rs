@@ -184,6 +184,27 @@ impl Rules {
     }
 }
 
+impl std::fmt::Display for Rules {
+    /// Writes the rules as HCL in the current syntax.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { acl, keyring, mesh, operator, peering, named } = self;
+        for NamedRule { resource, is_prefix, name, access, intentions } in named {
+            let word = BLOCKS.iter().find(|block| block.resource == *resource).ok_or(std::fmt::Error)?.word;
+            let name = Value::from(name.as_str()).to_string().replace("${", "\\u0024{");
+            writeln!(f, "{word}{} {name} {{", if *is_prefix { "_prefix" } else { "" })?;
+            writeln!(f, "  policy = {:?}", access.as_str())?;
+            if let Some(access) = intentions {
+                writeln!(f, "  intentions = {:?}", access.as_str())?;
+            }
+            writeln!(f, "}}\n")?;
+        }
+        let scalars =
+            [("acl", acl), ("keyring", keyring), ("mesh", mesh), ("operator", operator), ("peering", peering)];
+        let mut given = scalars.into_iter().filter_map(|(word, access)| Some((word, (*access)?)));
+        given.try_for_each(|(word, access)| writeln!(f, "{word} = {:?}", access.as_str()))
+    }
+}
+
 /// Decides by its key and value whether an unknown part of a policy is ignored.
 type MayIgnore = fn(&str, &Value) -> bool;
 
@@ -221,7 +242,8 @@ fn scalar(key: &str, value: &Value) -> Result<Option<Access>, RulesError> {
     let text = match value {
         Value::String(text) => text.clone(),
         Value::Number(_) | Value::Bool(_) => value.to_string(),
-        Value::Null | Value::Array(_) | Value::Object(_) => {
+        Value::Null => String::new(),
+        Value::Array(_) | Value::Object(_) => {
             return Err(RulesError::Shape(format!("{key} must be text: {key} = \"read\"")));
         }
     };
@@ -305,6 +327,13 @@ mod tests {
             assert!(matches!(parse(text), Err(RulesError::Unknown(_))), "{text}");
             assert_eq!(Rules::parse_stored(text, Syntax::Current).is_ok(), is_usable_if_stored, "{text}");
         }
+    }
+
+    #[test]
+    fn access_levels_have_any_letter_case() {
+        let text = r#"operator = "Read" service web { policy = "WRITE" intentions = "Deny" }"#;
+        let plain = r#"operator = "read" service "web" { policy = "write" intentions = "deny" }"#;
+        assert_eq!(parse(text).expect("rules"), parse(plain).expect("rules"));
     }
 
     #[test]

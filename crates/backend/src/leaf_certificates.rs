@@ -111,6 +111,18 @@ impl LeafCertCache {
         }
     }
 
+    /// Returns the first expiry of the cached certificates of each service.
+    #[must_use]
+    pub fn expiries(&self) -> HashMap<String, SystemTime> {
+        let mut first: HashMap<String, SystemTime> = HashMap::new();
+        for ((service, ..), entry) in self.entries.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            if let Some(Ok(leaf)) = &*entry.seen.borrow() {
+                first.entry(service.clone()).and_modify(|ends| *ends = leaf.ends.min(*ends)).or_insert(leaf.ends);
+            }
+        }
+        first
+    }
+
     /// Returns the number of certificates.
     #[must_use]
     pub fn len(&self) -> usize {

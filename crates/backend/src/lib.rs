@@ -7,6 +7,7 @@ pub mod ca_client;
 pub mod cache;
 pub mod connection_limit;
 pub mod leaf_certificates;
+pub mod listen;
 pub mod query_cache;
 pub mod rate_limit;
 pub mod retry;

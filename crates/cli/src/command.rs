@@ -142,6 +142,7 @@ const HTTP_FLAGS: &[Flag] = &[
 const SERVER_FLAGS: &[Flag] = &[
     Flag::new("datacenter", ValueKind::Text("value"), "Datacenter to query. Defaults to the agent's datacenter."),
     Flag::new("namespace", ValueKind::Text("value"), "Accepted for compatibility. Only the namespace default exists."),
+    Flag::new("partition", ValueKind::Text("value"), "Accepted for compatibility. Only the partition default exists."),
     Flag::new("stale", ValueKind::Bool, "Allow any server to answer, not only the leader."),
 ];
 

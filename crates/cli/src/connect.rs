@@ -82,10 +82,10 @@ pub fn token(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<St
 
 fn connect(parsed: &Parsed, variable: impl Fn(&str) -> Option<String>) -> Result<Client, String> {
     let set = |name: &str| variable(name).filter(|value| !value.is_empty());
-    if parsed.text("namespace").is_some_and(|namespace| namespace != "default") {
-        return Err(
-            "there are no namespaces, which are a feature of Consul Enterprise; leave -namespace out".to_owned()
-        );
+    for unit in ["namespace", "partition"] {
+        if parsed.text(unit).is_some_and(|name| name != "default") {
+            return Err(format!("there are no {unit}s, which are a feature of Consul Enterprise; leave -{unit} out"));
+        }
     }
     let is_on = |name: &str| set(name).as_deref().and_then(config::parse_bool);
     let address = address(parsed, &set)?;
@@ -180,6 +180,7 @@ mod tests {
             (vec![("http-addr", "https://x:1"), ("client-cert", "x")], "a certificate and its key are needed together"),
             (vec![("http-addr", "nonsense address")], "not of the form"),
             (vec![("namespace", "x")], "there are no namespaces"),
+            (vec![("partition", "x")], "there are no partitions"),
             (vec![("token-file", "/nonexistent")], "open /nonexistent: no such file or directory"),
         ] {
             let message = connect(&parsed(&flags), none).unwrap_err();

@@ -3,6 +3,16 @@
 use std::path::Path;
 use std::process::ExitCode;
 
+/// Replaces the macro of the standard library, which panics if the reader has gone, as in `consul lock -verbose | head`.
+macro_rules! println {
+    ($($text:tt)*) => { $crate::output::write_line(std::io::stdout(), format_args!($($text)*)) };
+}
+
+/// The same for stderr.
+macro_rules! eprintln {
+    ($($text:tt)*) => { $crate::output::write_line(std::io::stderr(), format_args!($($text)*)) };
+}
+
 mod acl;
 pub mod agent;
 mod audit;
@@ -115,6 +125,7 @@ pub static COMMANDS: &[Command] = &[
     mesh::intention::CREATE,
     mesh::intention::DELETE,
     mesh::intention::GET,
+    mesh::intention::LIST,
     mesh::intention::MATCH,
     info::COMMAND,
     keygen::COMMAND,
@@ -169,6 +180,7 @@ pub static COMMANDS: &[Command] = &[
     services::register::COMMAND,
     snapshot::COMMAND,
     snapshot::agent::COMMAND,
+    snapshot::inspect::DECODE,
     snapshot::inspect::COMMAND,
     snapshot::restore::COMMAND,
     snapshot::save::COMMAND,

@@ -3,7 +3,6 @@
 use std::net::{IpAddr, SocketAddr};
 
 use model::{AgentMember, MemberStatus};
-use regex::Regex;
 
 use super::command::{Command, Failure, Outcome, Report, Run, Shared};
 use super::connect::with_agent;
@@ -21,6 +20,7 @@ pub const COMMAND: Command = Command {
     about: "Lists the members of the agent's gossip pool.",
     flags: &[
         Flag::new("detailed", ValueKind::Bool, "Show all tags."),
+        Flag::new("filter", ValueKind::Text("string"), "Filter expression, such as Tags.role == consul."),
         Flag::new("segment", ValueKind::Text("string"), "Accepted for compatibility. There are no network segments."),
         Flag::new("status", ValueKind::Text("string"), "Regular expression for the status."),
         Flag::new("wan", ValueKind::Bool, "List the members of the WAN pool."),
@@ -33,13 +33,14 @@ fn run(parsed: &Parsed) -> Outcome {
     let pattern = parsed.value("status").unwrap_or(".*");
     let failed = |error: String| Failure::new(format!("Failed to compile status regexp: {error}"));
     filter::pattern::compile(pattern).map_err(failed)?;
-    let pattern = Regex::new(&format!("^{pattern}$")).map_err(|error| failed(error.to_string()))?;
+    let pattern = filter::pattern::compile(&format!("^{pattern}$")).map_err(failed)?;
     with_agent(parsed, async |client| {
-        let found = client.members_in(parsed.is_set("wan"), parsed.text("segment").unwrap_or("_all")).await;
+        let segment = parsed.text("segment").unwrap_or("_all");
+        let found = client.members_in(parsed.is_set("wan"), segment, parsed.value("filter").unwrap_or_default()).await;
         let mut members = found.map_err(|error| Failure::new(format!("Error retrieving members: {error}")))?;
         members.retain(|member| pattern.is_match(status(member)));
         if members.is_empty() {
-            let err = match parsed.text("status") {
+            let err = match parsed.text("status").or_else(|| parsed.text("filter")) {
                 Some(_) => String::new(),
                 None => "No members are visible: the token may lack node:read permission\n".to_owned(),
             };

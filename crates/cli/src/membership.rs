@@ -32,7 +32,10 @@ pub const FORCE_LEAVE: Command = Command {
     synopsis: "Forces a member of the cluster to enter the \"left\" state",
     usage: "[options] name",
     about: "Marks a failed member as left. If the member is alive, it rejoins automatically.",
-    flags: &[Flag::new("prune", ValueKind::Bool, "Remove the member from the list of members.")],
+    flags: &[
+        Flag::new("prune", ValueKind::Bool, "Remove the member from the list of members."),
+        Flag::new("wan", ValueKind::Bool, "Use the WAN pool, in which members are named NODE.DATACENTER."),
+    ],
     shared: Shared::Http,
     run: Run::Once(force_leave),
 };
@@ -79,7 +82,7 @@ fn force_leave(parsed: &Parsed) -> Outcome {
         return Err(Failure::usage_error("A single node name must be specified to force leave."));
     };
     with_agent(parsed, async |client| {
-        let left = client.force_leave(node, parsed.is_set("prune")).await;
+        let left = client.force_leave_in(parsed.is_set("wan"), node, parsed.is_set("prune")).await;
         left.map(|()| Report::silent()).map_err(|error| Failure::new(format!("Error force leaving: {error}")))
     })
 }

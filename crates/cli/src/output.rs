@@ -3,6 +3,11 @@
 use serde::Serialize as _;
 use serde_json::Value;
 
+/// Writes a line of progress. A failure is ignored, so that a command can still release what it holds.
+pub(crate) fn write_line(mut to: impl std::io::Write, text: std::fmt::Arguments<'_>) {
+    let _ = writeln!(to, "{text}");
+}
+
 /// Columns padded to their widest cell, two spaces apart, nothing after the last. Widths count characters.
 #[must_use]
 pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {

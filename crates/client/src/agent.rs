@@ -32,12 +32,12 @@ impl Client {
 
     /// Returns the members of the LAN or WAN pool.
     pub async fn members(&self, wan: bool) -> Result<Vec<AgentMember>, Error> {
-        self.members_in(wan, "_all").await
+        self.members_in(wan, "_all", "").await
     }
 
     /// Returns the members of one network segment; `_all` for all.
-    pub async fn members_in(&self, wan: bool, segment: &str) -> Result<Vec<AgentMember>, Error> {
-        let to = Target::new("/v1/agent/members").pair("segment", segment);
+    pub async fn members_in(&self, wan: bool, segment: &str, filter: &str) -> Result<Vec<AgentMember>, Error> {
+        let to = Target::new("/v1/agent/members").pair("segment", segment).optional("filter", filter);
         let to = if wan { to.pair("wan", "1") } else { to };
         let found: Option<Vec<AgentMember>> = self.get_json(to, &QueryOptions::default()).await?.rows;
         Ok(found.unwrap_or_default())
@@ -56,7 +56,13 @@ impl Client {
 
     /// Marks a failed member as left; `prune` also removes it from the member list.
     pub async fn force_leave(&self, node: &str, prune: bool) -> Result<(), Error> {
+        self.force_leave_in(false, node, prune).await
+    }
+
+    /// Does the same in the LAN or the WAN pool.
+    pub async fn force_leave_in(&self, wan: bool, node: &str, prune: bool) -> Result<(), Error> {
         let to = agent("force-leave").below(node.as_bytes());
+        let to = if wan { to.pair("wan", "1") } else { to };
         self.command(if prune { to.pair("prune", "1") } else { to }).await
     }
 

@@ -87,7 +87,7 @@ pub struct Config {
     /// DNS settings.
     pub dns: Dns,
     /// Upstream DNS servers in order of preference.
-    pub recursors: Vec<SocketAddr>,
+    pub recursors: Vec<(String, u16)>,
 
     /// Addresses or names, with optional ports, to join until one responds.
     pub retry_join: Vec<String>,
@@ -580,6 +580,12 @@ impl Config {
     pub fn xds_tls_addrs(&self) -> &[SocketAddr] {
         let has_identity = self.tls.grpc.has_identity() || self.auto_config.by.is_some();
         if has_identity { &self.xds.tls_addrs } else { &[] }
+    }
+
+    /// Addresses on which any agent serves proxies with TLS. A server shares them with its peers.
+    #[must_use]
+    pub fn grpc_tls_addrs(&self) -> &[SocketAddr] {
+        if self.server { &self.peering.addrs } else { self.xds_tls_addrs() }
     }
 
     /// Addresses that DNS listens on; empty when it is off.

@@ -473,7 +473,7 @@ mod tests {
         let hcl = "kind = \"service-defaults\"\nname = \"web\"\nprotocol = \"http\"\nmesh_gateway { mode = \"local\" }\n\
             expose { paths = [ { path = \"/a\" local_path_port = 3 } ] }";
         let expected = concat!(
-            r#"{"Protocol":"http","MeshGateway":{"Mode":"local"},"#,
+            r#"{"Protocol":"http","TransparentProxy":{},"MeshGateway":{"Mode":"local"},"#,
             r#""Expose":{"Paths":[{"Path":"/a","LocalPathPort":3,"ParsedFromCheck":false}]}}"#
         );
         assert_eq!(normalize(json), expected);
@@ -484,7 +484,7 @@ mod tests {
     fn empty_fields_are_shown_as_answers_do() {
         assert_eq!(
             normalize(r#"{"Kind":"proxy-defaults","Name":"global"}"#),
-            r#"{"Config":null,"MeshGateway":{},"Expose":{}}"#
+            r#"{"TransparentProxy":{},"Config":null,"MeshGateway":{},"Expose":{},"AccessLogs":{}}"#
         );
         assert_eq!(
             normalize(r#"{"Kind":"service-router","Name":"a","Routes":[{},{"Match":{"HTTP":{}}}]}"#),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use lenient::parse_bool;
 use serde_json::{Map, Value};
 
 use crate::definition::{Diagnostics, definitions};
@@ -270,15 +271,5 @@ fn flag_value(kind: Kind, text: &str) -> Result<Value, String> {
             Ok(Value::Object(Map::from_iter([(key.to_owned(), Value::from(value))])))
         }
         Kind::Text | Kind::Duration | Kind::Definitions(_) | Kind::Any => Ok(Value::from(text)),
-    }
-}
-
-/// Parses a boolean like Go's flags.
-#[must_use]
-pub fn parse_bool(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => None,
     }
 }

@@ -34,7 +34,8 @@ pub use config::{
 };
 pub use entry::{EntryError, ParsedEntry, parse_document, parse_entry, read_entry};
 pub use host::{Host, Interface};
-pub use layer::{Format, Source, parse_bool};
+pub use layer::{Format, Source};
+pub use lenient::parse_bool;
 pub use load::{Inputs, Loaded, MergedValues, load, services};
 pub use network::Network;
 pub use peering::Peering;

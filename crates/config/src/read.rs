@@ -1,7 +1,7 @@
 //! Typed reading of merged values. A wrong value is noted as a problem and read as something harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -216,7 +216,7 @@ impl<'a> Reader<'a> {
         for word in expanded.split_whitespace() {
             let bare = word.strip_prefix('[').and_then(|word| word.strip_suffix(']')).unwrap_or(word);
             let path = word.strip_prefix("unix://").unwrap_or(word);
-            if path.starts_with('/') {
+            if path.starts_with('/') || (word.starts_with("unix://") && !path.is_empty()) {
                 sockets.push(PathBuf::from(path));
             } else if let Ok(ip) = bare.parse::<IpAddr>() {
                 ips.push(ip);
@@ -261,14 +261,21 @@ impl<'a> Reader<'a> {
         networks
     }
 
-    pub(crate) fn recursors(&mut self, key: &'static str) -> Vec<SocketAddr> {
+    /// Reads addresses or host names, each with an optional port.
+    pub(crate) fn recursors(&mut self, key: &'static str) -> Vec<(String, u16)> {
         let mut found = Vec::new();
         for text in self.expanded_list(key) {
-            let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(&text);
-            match (text.parse::<SocketAddr>(), bare.parse::<IpAddr>()) {
-                (Ok(address), _) => found.push(address),
-                (_, Ok(ip)) => found.push(SocketAddr::new(ip, DNS_PORT)),
-                _ => self.refuse(key, &format!("{key}: invalid ip address: {text}")),
+            let (host, port) = match text.rsplit_once(':') {
+                Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, port.parse().ok()),
+                _ => (text.as_str(), Some(DNS_PORT)),
+            };
+            let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+            let is_name = host.contains(|it: char| it.is_ascii_alphabetic())
+                && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+            let is_address = host.split('%').next().is_some_and(|ip| ip.parse::<IpAddr>().is_ok());
+            match port.filter(|_| is_name || is_address) {
+                Some(port) => found.push((host.to_owned(), port)),
+                None => self.refuse(key, &format!("{key}: invalid ip address or host name: {text}")),
             }
         }
         found

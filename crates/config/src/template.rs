@@ -8,7 +8,7 @@ mod syntax;
 use std::cmp::Ordering;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use regex_lite::Regex;
+use filter::pattern::{self, Pattern};
 
 use crate::host::{Host, Interface};
 use crate::network::{Network, is_private_network};
@@ -181,8 +181,8 @@ fn chosen(found: Vec<Interface>, by: &str, value: &str, wanted: bool) -> Result<
     Ok(found.into_iter().filter(|found| fits(found) == wanted).collect())
 }
 
-fn regex(text: &str) -> Result<Regex, String> {
-    Regex::new(text).map_err(|error| format!("{text:?} is not a regular expression: {error}"))
+fn regex(text: &str) -> Result<Pattern, String> {
+    pattern::compile(text).map_err(|error| format!("{text:?} is not a regular expression: {error}"))
 }
 
 /// Flags of interfaces. An interface that is down has no address here.

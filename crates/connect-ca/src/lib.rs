@@ -21,7 +21,7 @@ use state::{Command, PutMeshCa, View};
 pub use identity::Identity;
 pub use intermediate::{PrimaryRoots, adopt, is_current, new_intermediate, sign_intermediate};
 pub use leaf::{IssuedCertificate, ServerCertificate, Signing, SigningRequest, new_request, server_certificate};
-pub use root::check_pair;
+pub use root::{check_pair, seconds_left};
 pub use settings::{CaChange, CaSettings, default_config};
 
 /// Error for requests if the certificate authority is disabled.

@@ -101,6 +101,13 @@ pub fn check_pair(certificate: &str, private_key: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// Returns the seconds until a certificate in PEM format expires; negative if it has expired.
+#[must_use]
+pub fn seconds_left(pem: &str, now: std::time::SystemTime) -> Option<i64> {
+    let end = certificate_block(pem)?.parse_x509().ok()?.validity().not_after.timestamp();
+    Some(end - i64::try_from(super::seconds(now)).ok()?)
+}
+
 pub(super) fn certificate_block(pem: &str) -> Option<Pem> {
     Pem::iter_from_buffer(pem.as_bytes()).filter_map(Result::ok).find(|block| block.label == "CERTIFICATE")
 }

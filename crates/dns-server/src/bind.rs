@@ -3,10 +3,11 @@
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
+use backend::listen;
 use nix::sys::socket::{setsockopt, sockopt};
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::Type;
 
-use super::limits::{TCP_BACKLOG, UDP_BUFFER_BYTES};
+use super::limits::UDP_BUFFER_BYTES;
 
 /// Number of attempts to find a port that is free for both UDP and TCP.
 const PORT_TRIES: usize = 16;
@@ -40,7 +41,7 @@ pub struct Listener {
 /// # Errors
 /// Returns the first address that cannot be used.
 pub fn bind(addresses: &[SocketAddr]) -> Result<Vec<Listener>, BindError> {
-    addresses.iter().map(|address| bind_both(*address)).collect()
+    listen::addresses(addresses).into_iter().map(bind_both).collect()
 }
 
 fn bind_both(wanted: SocketAddr) -> Result<Listener, BindError> {
@@ -49,7 +50,7 @@ fn bind_both(wanted: SocketAddr) -> Result<Listener, BindError> {
         tries -= 1;
         let udp = open_udp(wanted).map_err(|source| BindError { protocol: "udp", address: wanted, source })?;
         let address = udp.local_addr().map_err(|source| BindError { protocol: "udp", address: wanted, source })?;
-        match open_tcp(address) {
+        match listen::tcp(address) {
             Ok(tcp) => return Ok(Listener { address, udp, tcp }),
             Err(error) if tries > 0 && error.kind() == io::ErrorKind::AddrInUse => {}
             Err(source) => return Err(BindError { protocol: "tcp", address, source }),
@@ -58,8 +59,7 @@ fn bind_both(wanted: SocketAddr) -> Result<Listener, BindError> {
 }
 
 fn open_udp(address: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
-    socket.set_nonblocking(true)?;
+    let socket = listen::socket(address, Type::DGRAM)?;
     // A smaller buffer than requested only drops packets earlier under load.
     let _ = socket.set_recv_buffer_size(UDP_BUFFER_BYTES);
     match address {
@@ -67,14 +67,5 @@ fn open_udp(address: SocketAddr) -> io::Result<UdpSocket> {
         SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?,
     }
     socket.bind(&address.into())?;
-    Ok(socket.into())
-}
-
-fn open_tcp(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    socket.set_reuse_address(true)?;
-    socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(TCP_BACKLOG)?;
     Ok(socket.into())
 }

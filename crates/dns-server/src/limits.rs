@@ -23,9 +23,6 @@ pub const TCP_PER_CLIENT_MAX: usize = 128;
 /// Timeout for the next request of a TCP client, and for sending a response.
 pub const TCP_IDLE: Duration = Duration::from_secs(10);
 
-/// Maximum number of TCP connections that wait to be accepted.
-pub const TCP_BACKLOG: i32 = 256;
-
 /// Timeout for lookups; clients retry after about five seconds.
 pub const LOOKUP_WAIT: Duration = Duration::from_secs(4);
 

@@ -1,5 +1,6 @@
 //! Conversion of the agent's configuration to DNS settings.
 
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,9 +21,17 @@ pub fn server_of(config: &Config, backend: Backend, tokens: Arc<Tokens>) -> DnsS
         cache_age_max: Some(config.dns.cache_max_age).filter(|age| !age.is_zero()),
         token_ttl: config.acl.enabled.then_some(config.acl.token_ttl),
     };
-    let recursors = Recursors::new(config.recursors.clone(), config.dns.recursor_timeout)
+    let recursors = Recursors::new(config.recursors.iter().filter_map(resolve).collect(), config.dns.recursor_timeout)
         .in_random_order(config.dns.random_recursor);
     DnsServer::new(backend, settings(config), freshness, recursors, tokens).on_node((*config.node_name).into())
+}
+
+/// Returns the address of a recursor. A name is resolved once, because the system may send its queries to this agent.
+fn resolve((host, port): &(String, u16)) -> Option<SocketAddr> {
+    let found = (host.as_str(), *port).to_socket_addrs().inspect_err(|error| {
+        tracing::error!(target: "agent::dns", host, %error, "cannot resolve a recursor; it is not used until the next reload");
+    });
+    found.ok()?.min_by_key(SocketAddr::is_ipv6)
 }
 
 impl DnsServer {

@@ -7,7 +7,7 @@ use model::{CheckServiceNode, Node, NodeService, QueryExecution, VIRTUAL_ADDRESS
 use rand::Rng;
 use rand::seq::index;
 
-use crate::address::{Address, Preference};
+use crate::address::{Address, preference};
 use crate::choices::{Choices, is_usable};
 use crate::draft::{Data, Draft, Group, Owner, Rcode, Record, soa};
 use crate::limits::NAME_SERVERS_MAX;
@@ -19,7 +19,12 @@ use crate::{Context, Name};
 pub fn at_port(rows: Vec<CheckServiceNode>, name: &str) -> Vec<CheckServiceNode> {
     let at_port = |mut row: CheckServiceNode| {
         let port = row.service.ports.iter().find(|port| port.name.eq_ignore_ascii_case(name))?.port;
-        Arc::make_mut(&mut row.service).port = port;
+        let service = Arc::make_mut(&mut row.service);
+        service.port = port;
+        // The WAN port stands for the default port.
+        if let Some(outside) = service.tagged_addresses.get_mut(model::WAN_ADDRESS_TAG) {
+            outside.port = 0;
+        }
         Some(row)
     };
     rows.into_iter().filter_map(at_port).collect()
@@ -117,7 +122,7 @@ pub(crate) struct Zone<'a> {
     pub(crate) query_name: &'a Name,
     domain: &'a Name,
     datacenter: &'a str,
-    pub(crate) preference: Preference,
+    pub(crate) preference: model::AddressChoice,
     pub(crate) has_meta: bool,
     pub(crate) record_type: RecordType,
 }
@@ -131,7 +136,7 @@ impl<'a> Zone<'a> {
             query_name: &context.question.name,
             domain: &settings.domain,
             datacenter: if is_remote { datacenter } else { &settings.datacenter },
-            preference: Preference::new(record_type, is_remote && settings.translate_wan_addresses),
+            preference: preference(record_type, is_remote && settings.translate_wan_addresses),
             has_meta: settings.additional_node_meta,
             record_type,
         }

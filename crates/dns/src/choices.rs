@@ -162,7 +162,7 @@ fn srv_group(zone: &Zone<'_>, row: &CheckServiceNode, ttl: u32) -> Option<Group>
         let meta = node_meta(&row.node);
         extras.extend(meta.map(|text| Record { owner: Owner::Name(owner.clone()), ttl, data: Data::Txt(text) }));
     }
-    let port = u16::try_from(row.service.port).unwrap_or_default();
+    let port = u16::try_from(zone.preference.port(&row.service)).unwrap_or_default();
     let data = Data::Srv { priority: 1, weight: weight(row), port, target };
     Some(Group { answer: zone.own(ttl, data), extras })
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::FilterError;
 use crate::limits::REGEX_COUNT_MAX;
 use crate::parse::{Comparison, Operator, Syntax, parse};
-use crate::pattern::{Compiler, Matcher};
+use crate::pattern::{Compiler, Pattern};
 use crate::schema::{Kind, Schema};
 use crate::values::{boolean, integer};
 
@@ -66,7 +66,7 @@ enum Test {
     Has(String),
     Contains(String),
     Empty,
-    Matches(Matcher),
+    Matches(Pattern),
 }
 
 impl Filter {
@@ -173,7 +173,7 @@ fn build_match(comparison: Comparison, schema: &Schema, regexes: &mut Compiler) 
     Ok(Node::Match { path, negated, test })
 }
 
-fn build_regex(pattern: &str, regexes: &mut Compiler) -> Result<Matcher, FilterError> {
+fn build_regex(pattern: &str, regexes: &mut Compiler) -> Result<Pattern, FilterError> {
     if regexes.count >= REGEX_COUNT_MAX {
         return Err(FilterError::TooBig(format!("the expression has more than {REGEX_COUNT_MAX} regular expressions")));
     }
@@ -209,7 +209,7 @@ impl Test {
             (Self::Empty, Leaf::Texts(list)) => list.is_empty(),
             (Self::Empty, Leaf::Collection { length, .. }) => length == 0,
             (Self::Empty, Leaf::Missing) => true,
-            (Self::Matches(matcher), Leaf::Text(text)) => matcher.regex.is_match(text),
+            (Self::Matches(matcher), Leaf::Text(text)) => matcher.is_match(text),
             _ => false,
         }
     }

@@ -5,9 +5,11 @@
 //! The error messages are those of Consul 1.8.7. This crate does no I/O and does not depend on the data model: each row
 //! type implements [`Row`] in its own crate.
 
+mod alphabet;
 mod cost;
 mod error;
 mod evaluate;
+mod go_syntax;
 mod json;
 mod limits;
 mod parse;
@@ -23,6 +25,6 @@ pub use json::{JsonRow, any_json};
 pub use limits::{DEPTH_MAX, REGEX_BYTES_MAX, REGEX_COUNT_MAX, TEXT_BYTES_MAX};
 pub use schema::{Kind, Schema};
 pub use schemas::{
-    CHECK, CONNECT, EXPORTED_SERVICE, HEALTH, IMPORTED_SERVICE, INTENTION, MEMBER, NODE, NODE_SERVICE, PROXY,
-    SERVICE_INSTANCE,
+    CHECK, CONFIG_ENTRY, CONNECT, EXPORTED_SERVICE, HEALTH, IMPORTED_SERVICE, INTENTION, MEMBER, NODE, NODE_SERVICE,
+    PROXY, SERVICE_INSTANCE,
 };

@@ -24,3 +24,9 @@ pub const REGEX_CACHE_BYTES_MAX: usize = 256 * 1024;
 
 /// Maximum length of an expression that is cheap if it has no regular expression, in bytes.
 pub const CHEAP_TEXT_BYTES_MAX: usize = 512;
+
+/// Maximum number of ranges in a class that is compiled as it is. Larger classes get a smaller alphabet.
+pub const REGEX_SMALL_CLASS_RANGES_MAX: usize = 16;
+
+/// Maximum product of the numbers of classes and of their bounds for which such an alphabet is computed.
+pub const REGEX_ALPHABET_WORK_MAX: usize = 64 * 1024;

@@ -1,35 +1,57 @@
-//! User-supplied regular expressions with error messages in Go's format.
+//! User-supplied regular expressions, with the syntax and the error messages of Go.
 
-use regex::{Regex, RegexBuilder};
 use regex_automata::meta;
 use regex_automata::nfa::thompson::WhichCaptures;
 use regex_syntax::Error;
 use regex_syntax::ast::ErrorKind;
 
+use crate::alphabet::Alphabet;
 use crate::cost::{CompileCost, positions};
+use crate::go_syntax::translate;
 use crate::limits::{REGEX_BYTES_MAX, REGEX_CACHE_BYTES_MAX};
 
 /// Compiles an expression.
 ///
 /// # Errors
 /// Returns a message in Go's format, such as `error parsing regexp: missing closing ]: ...`.
-pub fn compile(pattern: &str) -> Result<Regex, String> {
-    let build = || {
-        let translated = with_ascii_classes(pattern);
-        CompileCost::default().add(&translated)?;
-        let mut builder = RegexBuilder::new(&translated);
-        let built = builder.size_limit(REGEX_BYTES_MAX).dfa_size_limit(REGEX_CACHE_BYTES_MAX).build();
-        built.map_err(|_| refusal(pattern))
-    };
-    build().map_err(|reason| format!("error parsing regexp: {reason}"))
+pub fn compile(pattern: &str) -> Result<Pattern, String> {
+    Compiler::default().build(pattern, WhichCaptures::All).map_err(|reason| format!("error parsing regexp: {reason}"))
 }
 
-/// Regular expression of a filter.
+/// Compiled regular expression.
 #[derive(Debug)]
-pub(crate) struct Matcher {
-    pub(crate) regex: meta::Regex,
+pub struct Pattern {
+    regex: meta::Regex,
+    alphabet: Option<Alphabet>,
     /// Steps for each byte of a text, in the worst case.
     pub(crate) positions: u64,
+}
+
+impl Pattern {
+    /// Returns whether a part of the text matches.
+    #[must_use]
+    pub fn is_match(&self, text: &str) -> bool {
+        self.regex.is_match(self.spell(text).as_deref().unwrap_or(text))
+    }
+
+    /// Returns the first match, followed by its groups; empty if there is no match.
+    #[must_use]
+    pub fn groups<'t>(&self, text: &'t str) -> Vec<Option<&'t str>> {
+        let spelled = self.spell(text);
+        let searched = spelled.as_deref().unwrap_or(text);
+        let mut captures = self.regex.create_captures();
+        self.regex.captures(searched, &mut captures);
+        // Both texts have the same number of characters, but not of bytes.
+        let original = |offset: usize| {
+            let mut starts = searched.char_indices().zip(text.char_indices());
+            starts.find(|((at, _), _)| *at >= offset).map_or(text.len(), |(_, (at, _))| at)
+        };
+        captures.iter().map(|span| span.and_then(|span| text.get(original(span.start)..original(span.end)))).collect()
+    }
+
+    fn spell(&self, text: &str) -> Option<String> {
+        self.alphabet.as_ref().filter(|_| !text.is_ascii()).map(|alphabet| alphabet.spell(text))
+    }
 }
 
 /// Compiler for the regular expressions of one filter, which share the limits.
@@ -41,56 +63,39 @@ pub(crate) struct Compiler {
 }
 
 impl Compiler {
-    /// Compiles the next expression.
+    /// Compiles the next expression, without its groups.
     ///
     /// # Errors
     /// Returns the cause in Go's format.
-    pub(crate) fn compile(&mut self, pattern: &str) -> Result<Matcher, String> {
+    pub(crate) fn compile(&mut self, pattern: &str) -> Result<Pattern, String> {
+        self.build(pattern, WhichCaptures::Implicit)
+    }
+
+    fn build(&mut self, pattern: &str, captures: WhichCaptures) -> Result<Pattern, String> {
         self.count += 1;
-        let translated = with_ascii_classes(pattern);
+        let translated = translate(pattern);
         self.cost.add(&translated)?;
-        let syntax = regex_syntax::parse(&translated).map_err(|_| refusal(pattern))?;
+        let syntax = regex_syntax::parse(&translated).map_err(|error| refusal(pattern, &translated, &error))?;
+        let positions = positions(&syntax);
+        let alphabet = Alphabet::of(&syntax);
+        let syntax = alphabet.as_ref().map(|alphabet| alphabet.reduce(&syntax)).unwrap_or(syntax);
         let config = meta::Config::new()
             .nfa_size_limit(Some(REGEX_BYTES_MAX.saturating_sub(self.bytes)))
             .hybrid_cache_capacity(REGEX_CACHE_BYTES_MAX)
-            .which_captures(WhichCaptures::Implicit)
+            .which_captures(captures)
             .onepass(false)
             .backtrack(false);
         let regex = meta::Builder::new().configure(config).build_from_hir(&syntax).map_err(|_| too_large(pattern))?;
         self.bytes += regex.memory_usage();
-        Ok(Matcher { regex, positions: positions(&syntax) })
+        Ok(Pattern { regex, alphabet, positions })
     }
 }
 
-/// Returns an expression whose classes `\d`, `\s` and `\w` contain only ASCII, as in Go. Those of Unicode are so large
-/// that a few dozen of them exceed the limits.
-fn with_ascii_classes(pattern: &str) -> String {
-    let (mut translated, mut characters) = (String::with_capacity(pattern.len()), pattern.chars());
-    while let Some(character) = characters.next() {
-        let Some(escaped) = (character == '\\').then(|| characters.next()).flatten() else {
-            translated.push(character);
-            continue;
-        };
-        let class = match escaped.to_ascii_lowercase() {
-            'd' => "0-9",
-            's' => r"\t\n\f\r\x20",
-            'w' => "0-9A-Z_a-z",
-            _ => {
-                translated.extend([character, escaped]);
-                continue;
-            }
-        };
-        translated.extend([if escaped.is_ascii_uppercase() { "[^" } else { "[" }, class, "]"]);
-    }
-    translated
-}
-
-/// Returns why an expression cannot be compiled, in the spelling of its author.
-fn refusal(pattern: &str) -> String {
-    match regex_syntax::ast::parse::Parser::new().parse(pattern) {
-        Err(error) => reason(pattern, &Error::Parse(error)),
-        Ok(_) => regex_syntax::parse(&with_ascii_classes(pattern))
-            .map_or_else(|error| error.to_string(), |_| too_large(pattern)),
+/// Returns why an expression is invalid, in the spelling of its author if that has the same fault.
+fn refusal(pattern: &str, translated: &str, error: &Error) -> String {
+    match (regex_syntax::ast::parse::Parser::new().parse(pattern), error) {
+        (Err(own), Error::Parse(found)) if own.kind() == found.kind() => reason(pattern, &Error::Parse(own)),
+        _ => reason(translated, error),
     }
 }
 
@@ -135,8 +140,62 @@ mod tests {
             (r"^\d\s\D\W[^\S]$", "1 é. ", "١ é. "),
             (r"^\\w$", r"\w", r"\a"),
         ] {
-            let regex = Compiler::default().compile(pattern).expect(pattern).regex;
+            let regex = Compiler::default().compile(pattern).expect(pattern);
             assert!(regex.is_match(matching) && !regex.is_match(other), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn the_syntax_is_that_of_go() {
+        for (pattern, matching, other) in [
+            (r"^\Qa.b\E+$", "a.bb", "axb"),
+            (r"\Q(a", "(a", "a"),
+            ("^{a}$", "{a}", "a"),
+            ("^a{,3}b{01}c{1", "a{,3}b{01}c{1", "abc"),
+            ("^a{2}b{1,}c{0,1}$", "aab", "ab"),
+            (r"^[[][]a][^]]$", "[]x", "[]]"),
+            (r"^[a&&b~~]+$", "a&b~", "c"),
+            (r"^[\d-z][+--][a-][\x41-\x43-e]$", "-,--", "a,--"),
+            (r"^[[:alpha:]-][[:^digit:]]$", "-a", "a1"),
+            (r"^\<a\>\_$", "<a>_", "a"),
+            (r"^\101\0[\60-\71]\x{42}$", "A\x005B", "A05B"),
+            (r"^\p{^Greek}\P{^Greek}\PL$", "aβ1", "ββ1"),
+            (r"a\b", "aé", "ab"),
+            (r"a\b{start}", "a{start}", "a"),
+            (r"^(?P<1a>x)(?P<n>y)(?<n>z)(?)$", "xyz", "xy"),
+            (r"^(?ii)a(?i-i:b)(?:c)$", "AbC", "ABC"),
+            (r"^\pL{1,30}$", "Größe", "Größe1"),
+            (r"^[\pL\pN]{1,255}$", "語٣", "語。"),
+            (r"(?i)^é\pL{1,63}$", "Éa", "Èa"),
+        ] {
+            let regex = compile(pattern).expect(pattern);
+            assert!(regex.is_match(matching) && !regex.is_match(other), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn groups_are_parts_of_the_original_text() {
+        let regex = compile(r"(\pL{1,100})-(x)?(\pN+)").unwrap();
+        assert_eq!(regex.groups("€語é-٣1!"), [Some("語é-٣1"), Some("語é"), None, Some("٣1")]);
+        assert!(regex.groups("-").is_empty());
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_smaller_alphabet_matches_the_same_texts(
+            pattern in r"(\(\?i\))?((\\p\{Greek\}|\\P\{Nd\}|\[\^β\]|\[α-γ\]|[aβé語.])[?+]?){1,3}",
+            texts in proptest::collection::vec("[aAα-εΒéÉ語٣1\u{7f}\u{80}\u{d7ff}\u{e000}\u{10ffff}]{0,3}", 20),
+        ) {
+            let pattern = format!("^(?:{pattern})$");
+            let (ours, plain) = (compile(&pattern).unwrap(), meta::Regex::new(&pattern).unwrap());
+            for text in texts {
+                proptest::prop_assert_eq!(ours.is_match(&text), plain.is_match(&text), "{}", text);
+            }
+        }
+
+        #[test]
+        fn any_expression_is_compiled_or_refused(pattern in r"[\[\](){}\\?:^<>PQEpxi01,é-]{0,12}") {
+            let _outcome = compile(&pattern);
         }
     }
 

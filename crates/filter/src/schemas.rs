@@ -120,6 +120,26 @@ static EXPOSED_PATH: Schema = Schema(&[
 pub static MEMBER: Schema =
     Schema(&[("Name", Text), ("Addr", Text), ("Port", Int), ("Status", Int), ("Tags", Map(&Text))]);
 
+/// Rows of `/v1/config/KIND`: the fields of all kinds, and the simple ones of defaults.
+pub static CONFIG_ENTRY: Schema = Schema(&[
+    ("Kind", Text),
+    ("Name", Text),
+    ("Meta", Map(&Text)),
+    ("Protocol", Text),
+    ("Mode", Text),
+    ("TransparentProxy", Struct(&TRANSPARENT_PROXY)),
+    ("MutualTLSMode", Text),
+    ("MeshGateway", Struct(&MESH_GATEWAY)),
+    ("Expose", Struct(&EXPOSE)),
+    ("ExternalSNI", Text),
+    ("MaxInboundConnections", Int),
+    ("LocalConnectTimeoutMs", Int),
+    ("LocalRequestTimeoutMs", Int),
+    ("BalanceInboundConnections", Text),
+]);
+
+static TRANSPARENT_PROXY: Schema = Schema(&[("OutboundListenerPort", Int), ("DialedDirectly", Bool)]);
+
 /// Rows of `/v1/exported-services`.
 pub static EXPORTED_SERVICE: Schema = Schema(&[("Service", Text), ("Consumers", Struct(&CONSUMERS))]);
 

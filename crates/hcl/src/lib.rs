@@ -38,6 +38,7 @@ pub fn parse(text: &str) -> Result<Document, SyntaxError> {
     let mut parser = Parser::new(text.strip_prefix('\u{feff}').unwrap_or(text));
     parser.skip_space()?;
     let braced = parser.eat('{');
+    parser.is_json = braced;
     let root = parser.items("", braced, 0)?;
     parser.skip_space()?;
     if parser.peek().is_some() {
@@ -62,6 +63,8 @@ pub fn literal_length(text: &str) -> Result<usize, SyntaxError> {
 struct Parser<'a> {
     text: &'a str,
     at: usize,
+    /// True if `${` has no special meaning.
+    is_json: bool,
     lines: BTreeMap<String, usize>,
     /// Last position whose line number was computed, so that no line is counted twice.
     counted: Cell<(usize, usize)>,
@@ -69,7 +72,7 @@ struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     fn new(text: &'a str) -> Self {
-        Self { text, at: 0, lines: BTreeMap::new(), counted: Cell::new((0, 1)) }
+        Self { text, at: 0, is_json: false, lines: BTreeMap::new(), counted: Cell::new((0, 1)) }
     }
 
     fn peek(&self) -> Option<char> {
@@ -182,8 +185,8 @@ impl<'a> Parser<'a> {
                 self.at += 1;
                 Ok(Value::Object(self.items(path, true, depth)?))
             }
-            Some('"') => {
-                let label = self.text_value()?;
+            Some(first) if first == '"' || first == '_' || first.is_alphabetic() => {
+                let label = self.key()?;
                 self.skip_space()?;
                 let inner = self.block(&format!("{path}.{label}"), depth + 1)?;
                 Ok(Value::Object(Map::from_iter([(label, inner)])))
@@ -251,7 +254,7 @@ impl<'a> Parser<'a> {
             };
             match next {
                 '"' if braces == 0 => return Ok(text),
-                '$' if self.peek() == Some('{') => {
+                '$' if !self.is_json && self.peek() == Some('{') => {
                     self.at += 1;
                     braces += 1;
                     text.push_str("${");
@@ -260,13 +263,30 @@ impl<'a> Parser<'a> {
                 '{' if braces > 0 => braces += 1,
                 '}' if braces > 0 => braces -= 1,
                 '\\' if braces == 0 => {
-                    text.push(self.escape()?);
+                    match self.escaped_bytes() {
+                        bytes if bytes.is_empty() => text.push(self.escape()?),
+                        bytes => text.push_str(&bytes),
+                    }
                     continue;
                 }
                 _ => {}
             }
             text.push(next);
         }
+    }
+
+    /// Parses the escapes `\xc3` and `\303` from the last backslash on. They are bytes, which together form UTF-8.
+    fn escaped_bytes(&mut self) -> String {
+        let byte = |escape: &str| match escape.strip_prefix('\\')? {
+            digits if digits.contains('+') => None,
+            digits if let Some(hex) = digits.strip_prefix('x') => u8::from_str_radix(hex, 16).ok(),
+            digits => u8::from_str_radix(digits, 8).ok(),
+        };
+        let start = self.at - 1;
+        let bytes: Vec<u8> = (start..).step_by(4).map_while(|at| self.text.get(at..at + 4).and_then(byte)).collect();
+        self.at = self.at.max(start + 4 * bytes.len());
+        // Stored ACL rules may contain bytes that are not UTF-8. Each of those is the character with its number.
+        String::from_utf8(bytes).unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect())
     }
 
     fn escape(&mut self) -> Result<char, SyntaxError> {
@@ -280,7 +300,6 @@ impl<'a> Parser<'a> {
             'a' => '\u{7}',
             'v' => '\u{b}',
             '"' | '\\' | '/' => next,
-            'x' => self.code_point(2)?,
             'u' => self.code_point(4)?,
             'U' => self.code_point(8)?,
             _ => return Err(self.error(format!("unknown escape \\{next}"))),
@@ -351,6 +370,9 @@ fn insert(object: &mut Map<String, Value>, key: String, value: Value) {
 }
 
 fn number(word: &str) -> Option<Value> {
+    if let Some(Ok(number)) = word.strip_prefix('0').map(|digits| u32::from_str_radix(digits, 8)) {
+        return Some(Value::from(number));
+    }
     if let Ok(number) = word.parse::<i64>() {
         return Some(Value::from(number));
     }
@@ -397,6 +419,13 @@ mod tests {
                 "service": {"web": {"port": 80}}, "checks": [{"id": "a"}, {"id": "b"}], "here": "one\n two\n",
             })
         );
+    }
+
+    #[test]
+    fn reads_the_rare_forms_of_hcl_1() {
+        assert_eq!(root("key web { a = 0640 b = 0 c = 0.5 }"), json!({"key": {"web": {"a": 416, "b": 0, "c": 0.5}}}));
+        assert_eq!(root(r#"a = "\101\xc3\xa9\303\251\n""#), json!({"a": "Aéé\n"}));
+        assert_eq!(root(r#"{"a": "${x", "b": "${\"y\"}"}"#), json!({"a": "${x", "b": "${\"y\"}"}));
     }
 
     #[test]

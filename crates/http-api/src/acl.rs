@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 
 use http::StatusCode;
 use model::{Json, ReplicationProgress, TemplatedPolicy, Timestamp, Token, parse_nanos};
-use serde::de::DeserializeOwned;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use server::acl::{AclQuery, AclWrite, Login};
 use server::request::{Action, Body, Cluster, Query, Response, Write};
 
 use super::authorize::acls_disabled;
-use super::decode::{Shape, Struct, decode, decode_strictly, field};
+use super::decode::{self, Shape, Struct, decode_strictly, field, object, read_strictly};
 use super::extract::{Call, unexpected};
 use super::reply::{Answer, Failure, Reply};
 
@@ -74,117 +75,128 @@ impl AclObject {
     }
 }
 
-const fn shape(fields: &'static [super::decode::Field]) -> Struct {
-    Struct { type_name: "", fields, opaque: false, finish: None }
-}
-
-static LINK: Struct = shape(&[field("ID", Shape::TEXT), field("Name", Shape::TEXT)]);
-static SERVICE: Struct = shape(&[field("ServiceName", Shape::TEXT), field("Datacenters", Shape::TEXTS)]);
-static NODE: Struct = shape(&[field("NodeName", Shape::TEXT), field("Datacenter", Shape::TEXT)]);
-static VARIABLES: Struct = shape(&[field("Name", Shape::TEXT)]);
-static TEMPLATED: Struct = shape(&[
+static LINK: Struct = object(&[field("ID", Shape::Text), field("Name", Shape::Text)]);
+static SERVICE: Struct = object(&[field("ServiceName", Shape::Text), field("Datacenters", Shape::TEXTS)]);
+static NODE: Struct = object(&[field("NodeName", Shape::Text), field("Datacenter", Shape::Text)]);
+static VARIABLES: Struct = object(&[field("Name", Shape::Text)]);
+static TEMPLATED: Struct = object(&[
     // Consul returns it; it follows from the name.
-    field("TemplateID", Shape::TEXT),
-    field("TemplateName", Shape::TEXT),
+    field("TemplateID", Shape::Text),
+    field("TemplateName", Shape::Text),
     field("TemplateVariables", Shape::Struct(&VARIABLES)),
     field("Datacenters", Shape::TEXTS),
 ]);
-const TEMPLATES: Shape = Shape::List("[]*structs.ACLTemplatedPolicy", &Shape::Struct(&TEMPLATED));
-static TOKEN: Struct = shape(&[
-    field("AccessorID", Shape::TEXT),
-    field("SecretID", Shape::TEXT),
+const TEMPLATES: Shape = Shape::List(&Shape::Struct(&TEMPLATED));
+static TOKEN: Struct = object(&[
+    field("AccessorID", Shape::Text),
+    field("SecretID", Shape::Text),
     field("Name", Shape::Any),
-    field("Description", Shape::TEXT),
-    field("Policies", Shape::List("[]structs.ACLTokenPolicyLink", &Shape::Struct(&LINK))),
-    field("Roles", Shape::List("[]structs.ACLTokenRoleLink", &Shape::Struct(&LINK))),
-    field("ServiceIdentities", Shape::List("[]*structs.ACLServiceIdentity", &Shape::Struct(&SERVICE))),
-    field("NodeIdentities", Shape::List("[]*structs.ACLNodeIdentity", &Shape::Struct(&NODE))),
+    field("Description", Shape::Text),
+    field("Policies", Shape::List(&Shape::Struct(&LINK))),
+    field("Roles", Shape::List(&Shape::Struct(&LINK))),
+    field("ServiceIdentities", Shape::List(&Shape::Struct(&SERVICE))),
+    field("NodeIdentities", Shape::List(&Shape::Struct(&NODE))),
     field("TemplatedPolicies", TEMPLATES),
     field("Local", Shape::Bool),
-    field("AuthMethod", Shape::TEXT),
+    field("AuthMethod", Shape::Text),
     field("ExpirationTime", Shape::Any),
     field("ExpirationTTL", Shape::Any),
     field("CreateTime", Shape::Any),
     field("Hash", Shape::Any),
     field("Rules", Shape::Any),
     // Responses have them, and clients send them back.
-    field("ID", Shape::TEXT),
+    field("ID", Shape::Text),
     field("Legacy", Shape::Bool),
     field("CreateIndex", Shape::Any),
     field("ModifyIndex", Shape::Any),
 ]);
-static POLICY: Struct = shape(&[
-    field("ID", Shape::TEXT),
-    field("Name", Shape::TEXT),
-    field("Description", Shape::TEXT),
-    field("Rules", Shape::TEXT),
+static POLICY: Struct = object(&[
+    field("ID", Shape::Text),
+    field("Name", Shape::Text),
+    field("Description", Shape::Text),
+    field("Rules", Shape::Text),
     field("Datacenters", Shape::TEXTS),
     field("Hash", Shape::Any),
     field("CreateIndex", Shape::Any),
     field("ModifyIndex", Shape::Any),
 ]);
-static ROLE: Struct = shape(&[
-    field("ID", Shape::TEXT),
-    field("Name", Shape::TEXT),
-    field("Description", Shape::TEXT),
-    field("Policies", Shape::List("[]structs.ACLRolePolicyLink", &Shape::Struct(&LINK))),
-    field("ServiceIdentities", Shape::List("[]*structs.ACLServiceIdentity", &Shape::Struct(&SERVICE))),
-    field("NodeIdentities", Shape::List("[]*structs.ACLNodeIdentity", &Shape::Struct(&NODE))),
+static ROLE: Struct = object(&[
+    field("ID", Shape::Text),
+    field("Name", Shape::Text),
+    field("Description", Shape::Text),
+    field("Policies", Shape::List(&Shape::Struct(&LINK))),
+    field("ServiceIdentities", Shape::List(&Shape::Struct(&SERVICE))),
+    field("NodeIdentities", Shape::List(&Shape::Struct(&NODE))),
     field("TemplatedPolicies", TEMPLATES),
     field("Hash", Shape::Any),
     field("CreateIndex", Shape::Any),
     field("ModifyIndex", Shape::Any),
 ]);
-static BINDING_RULE: Struct = shape(&[
-    field("ID", Shape::TEXT),
-    field("Description", Shape::TEXT),
-    field("AuthMethod", Shape::TEXT),
-    field("Selector", Shape::TEXT),
-    field("BindType", Shape::TEXT),
-    field("BindName", Shape::TEXT),
+static BINDING_RULE: Struct = object(&[
+    field("ID", Shape::Text),
+    field("Description", Shape::Text),
+    field("AuthMethod", Shape::Text),
+    field("Selector", Shape::Text),
+    field("BindType", Shape::Text),
+    field("BindName", Shape::Text),
     field("BindVars", Shape::Struct(&VARIABLES)),
     field("CreateIndex", Shape::Any),
     field("ModifyIndex", Shape::Any),
 ]);
-static AUTH_METHOD: Struct = shape(&[
-    field("Name", Shape::TEXT),
-    field("Type", Shape::TEXT),
-    field("DisplayName", Shape::TEXT),
-    field("Description", Shape::TEXT),
-    field("MaxTokenTTL", Shape::TEXT),
-    field("TokenLocality", Shape::TEXT),
-    field("TokenNameFormat", Shape::TEXT),
+static AUTH_METHOD: Struct = object(&[
+    field("Name", Shape::Text),
+    field("Type", Shape::Text),
+    field("DisplayName", Shape::Text),
+    field("Description", Shape::Text),
+    field("MaxTokenTTL", Shape::Text),
+    field("TokenLocality", Shape::Text),
+    field("TokenNameFormat", Shape::Text),
     field("Config", Shape::Any),
     field("CreateIndex", Shape::Any),
     field("ModifyIndex", Shape::Any),
 ]);
-static LEGACY: Struct = shape(&[
-    field("ID", Shape::TEXT),
-    field("Name", Shape::TEXT),
-    field("Type", Shape::TEXT),
-    field("Rules", Shape::TEXT),
-    field("CreateIndex", Shape::Any),
-    field("ModifyIndex", Shape::Any),
-]);
-static LOGIN: Struct = shape(&[
-    field("AuthMethod", Shape::TEXT),
-    field("BearerToken", Shape::TEXT),
-    field("Meta", Shape::Map("map[string]string", &Shape::TEXT)),
-]);
-static OIDC_URL: Struct = shape(&[
-    field("AuthMethod", Shape::TEXT),
-    field("RedirectURI", Shape::TEXT),
-    field("ClientNonce", Shape::TEXT),
-    field("Meta", Shape::Map("map[string]string", &Shape::TEXT)),
-]);
-static OIDC_CALLBACK: Struct = shape(&[
-    field("AuthMethod", Shape::TEXT),
-    field("State", Shape::TEXT),
-    field("Code", Shape::TEXT),
-    field("ClientNonce", Shape::TEXT),
-]);
-static BOOTSTRAP: Struct = shape(&[field("BootstrapSecret", Shape::TEXT)]);
-static SET: Struct = shape(&[field("Token", Shape::TEXT)]);
+
+/// Body of a legacy token.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct LegacyToken {
+    #[serde(rename = "ID")]
+    id: Token,
+    name: String,
+    #[serde(rename = "Type")]
+    kind: String,
+    rules: String,
+    #[serde(rename = "CreateIndex")]
+    _create_index: IgnoredAny,
+    #[serde(rename = "ModifyIndex")]
+    _modify_index: IgnoredAny,
+}
+
+/// Body of a login, and of both steps of a login with OpenID Connect.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct LoginBody {
+    auth_method: String,
+    bearer_token: Token,
+    meta: BTreeMap<String, String>,
+    #[serde(rename = "RedirectURI")]
+    redirect_uri: String,
+    client_nonce: String,
+    state: String,
+    code: Token,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Bootstrap {
+    bootstrap_secret: Token,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct AgentToken {
+    token: Token,
+}
 
 /// Returns the part of the path after the route.
 fn suffix(call: &Call<'_>) -> String {
@@ -195,7 +207,10 @@ fn suffix(call: &Call<'_>) -> String {
 pub async fn bootstrap(call: &mut Call<'_>) -> Answer {
     let secret = match call.take_body().await?.as_ref() {
         [] => Token::default(),
-        body => Token::new(text_of(&read_body(body, &BOOTSTRAP, "Bootstrap")?, "BootstrapSecret")),
+        body => {
+            let wrong = |error| Failure::bad_request(format!("Bad request: Bootstrap decoding failed: {error}"));
+            read_strictly::<Bootstrap>(body).map_err(wrong)?.bootstrap_secret
+        }
     };
     write(call, AclWrite::Bootstrap { secret }).await
 }
@@ -258,9 +273,7 @@ pub async fn translate_token(call: &Call<'_>) -> Answer {
 /// `GET /v1/acl/token/self`
 pub async fn token_self(call: &Call<'_>) -> Answer {
     match query(call, AclQuery::TokenSelf).await {
-        Err(failure) if failure.message() == "ACL not found" => {
-            Err(Failure::new(StatusCode::FORBIDDEN, "token does not exist: ACL not found"))
-        }
+        Err(failure) if failure.message() == "ACL not found" => Err(missing(AclObject::Token)),
         response => response,
     }
 }
@@ -312,40 +325,27 @@ pub async fn update(call: &mut Call<'_>, object: AclObject) -> Answer {
     put(call, object, Some(id)).await
 }
 
-async fn read_login(call: &mut Call<'_>, shape: &'static Struct) -> Result<Json, Failure> {
-    let body = call.take_body().await?;
-    decode(&body, shape)
+async fn read_login(call: &mut Call<'_>) -> Result<LoginBody, Failure> {
+    decode::read(&call.take_body().await?)
         .map_err(|error| Failure::bad_request(format!("Bad request: Failed to decode request body: {error}")))
-}
-
-fn meta_of(given: &Json) -> BTreeMap<String, String> {
-    let pairs = given["Meta"].as_object().into_iter().flatten();
-    pairs.map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default().to_owned())).collect()
 }
 
 /// `POST /v1/acl/login`
 pub async fn login(call: &mut Call<'_>) -> Answer {
-    let given = read_login(call, &LOGIN).await?;
-    let (auth_method, bearer) = (text_of(&given, "AuthMethod"), Token::new(text_of(&given, "BearerToken")));
-    write(call, AclWrite::Login(Login::Bearer { auth_method, bearer, meta: meta_of(&given) })).await
+    let LoginBody { auth_method, bearer_token, meta, .. } = read_login(call).await?;
+    write(call, AclWrite::Login(Login::Bearer { auth_method, bearer: bearer_token, meta })).await
 }
 
 /// `POST /v1/acl/oidc/auth-url`
 pub async fn oidc_url(call: &mut Call<'_>) -> Answer {
-    let given = read_login(call, &OIDC_URL).await?;
-    let text = |key: &str| text_of(&given, key);
-    let (auth_method, redirect_uri) = (text("AuthMethod"), text("RedirectURI"));
-    let (client_nonce, meta) = (text("ClientNonce"), meta_of(&given));
+    let LoginBody { auth_method, redirect_uri, client_nonce, meta, .. } = read_login(call).await?;
     write(call, AclWrite::Login(Login::OidcUrl { auth_method, redirect_uri, client_nonce, meta })).await
 }
 
 /// `POST /v1/acl/oidc/callback`
 pub async fn oidc_callback(call: &mut Call<'_>) -> Answer {
-    let given = read_login(call, &OIDC_CALLBACK).await?;
-    let text = |key: &str| text_of(&given, key);
-    let (auth_method, state, code) = (text("AuthMethod"), text("State"), Token::new(text("Code")));
-    write(call, AclWrite::Login(Login::OidcCallback { auth_method, state, code, client_nonce: text("ClientNonce") }))
-        .await
+    let LoginBody { auth_method, state, code, client_nonce, .. } = read_login(call).await?;
+    write(call, AclWrite::Login(Login::OidcCallback { auth_method, state, code, client_nonce })).await
 }
 
 fn named(object: AclObject, id: &str) -> Result<(), Failure> {
@@ -409,6 +409,9 @@ async fn existing(call: &Call<'_>, object: AclObject, asked: AclQuery) -> Answer
 }
 
 fn missing(object: AclObject) -> Failure {
+    if object == AclObject::Token {
+        return Failure::new(StatusCode::FORBIDDEN, "token does not exist: ACL not found");
+    }
     let text = format!("Requested {} does not exist: ACL not found", object.in_messages());
     Failure::new(StatusCode::NOT_FOUND, text)
 }
@@ -571,32 +574,26 @@ fn parse<T: DeserializeOwned>(object: AclObject, given: Json) -> Result<T, Failu
 
 /// `PUT /v1/acl/create` of the legacy ACL system.
 pub async fn legacy_create(call: &mut Call<'_>) -> Answer {
-    let given = read_legacy(call).await?;
-    legacy_set(call, &given).await
+    let given = read_strictly(&call.take_body().await?)?;
+    legacy_set(call, given).await
 }
 
 /// `PUT /v1/acl/update` of the legacy ACL system.
 pub async fn legacy_update(call: &mut Call<'_>) -> Answer {
-    let given = read_legacy(call).await?;
-    if text_of(&given, "ID").is_empty() {
+    let given: LegacyToken = read_strictly(&call.take_body().await?)?;
+    if given.id.secret().is_empty() {
         return Err(Failure::bad_request("ACL ID must be set"));
     }
-    legacy_set(call, &given).await
+    legacy_set(call, given).await
 }
 
-async fn read_legacy(call: &mut Call<'_>) -> Result<Json, Failure> {
-    let body = call.take_body().await?;
-    decode_strictly(&body, &LEGACY).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))
-}
-
-async fn legacy_set(call: &Call<'_>, given: &Json) -> Answer {
-    let kind = text_of(given, "Type");
+async fn legacy_set(call: &Call<'_>, given: LegacyToken) -> Answer {
+    let LegacyToken { id: secret, name, kind, rules, .. } = given;
     let is_management = match kind.as_str() {
         "management" => true,
         "client" | "" => false,
         _ => return Err(Failure::internal("Invalid ACL Type")),
     };
-    let (secret, name, rules) = (Token::new(text_of(given, "ID")), text_of(given, "Name"), text_of(given, "Rules"));
     write(call, AclWrite::LegacySet { secret, name, is_management, rules }).await
 }
 
@@ -606,11 +603,11 @@ pub async fn set_agent_token(call: &mut Call<'_>) -> Answer {
         return Err(acls_disabled());
     }
     let name = String::from_utf8_lossy(call.path_suffix).into_owned();
-    let given: Json = call.take_json(&SET).await?;
+    let AgentToken { token } = call.json().await?;
     let Some(kind) = backend::tokens::Kind::parse(&name) else {
         return Err(Failure::new(StatusCode::NOT_FOUND, format!("Token {name:?} is unknown")));
     };
-    let (acl_resolver, token) = (call.state.acl_resolver.clone(), Token::new(text_of(&given, "Token")));
+    let acl_resolver = call.state.acl_resolver.clone();
     let set = tokio::task::spawn_blocking(move || acl_resolver.tokens().set(kind, token)).await;
     set.map_err(|error| Failure::internal(error.to_string()))?.map_err(|error| Failure::internal(error.to_string()))?;
     call.state.agent.local.sync_now();

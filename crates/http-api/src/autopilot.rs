@@ -7,27 +7,9 @@ use model::{AutopilotChange, AutopilotConfig, ServiceUsage};
 use serde_json::json;
 use server::request::{Action, Cluster, Consistency, ReadMeta, Response, Write};
 
-use super::decode::{Shape, Struct, decode, field};
+use super::decode::read;
 use super::extract::{Call, parse_u64, unexpected};
 use super::reply::{Answer, Failure, Reply};
-
-static CONFIG: Struct = Struct {
-    type_name: "api.AutopilotConfiguration",
-    fields: &[
-        field("CleanupDeadServers", Shape::Bool),
-        field("LastContactThreshold", Shape::Duration),
-        field("MaxTrailingLogs", Shape::Uint("uint64")),
-        field("MinQuorum", Shape::Uint("uint")),
-        field("ServerStabilizationTime", Shape::Duration),
-        field("RedundancyZoneTag", Shape::TEXT),
-        field("DisableUpgradeMigration", Shape::Bool),
-        field("UpgradeVersionTag", Shape::TEXT),
-        field("CreateIndex", Shape::Uint("uint64")),
-        field("ModifyIndex", Shape::Uint("uint64")),
-    ],
-    opaque: false,
-    finish: None,
-};
 
 async fn is_stale(call: &Call<'_>) -> Result<bool, Failure> {
     Ok(call.consistency()?.0 == Consistency::Stale)
@@ -45,7 +27,7 @@ pub async fn config(call: &mut Call<'_>) -> Answer {
 /// Replaces the configuration. With `?cas`, only if it has not changed.
 pub async fn set_config(call: &mut Call<'_>) -> Answer {
     let body = call.take_body().await?;
-    let config: AutopilotConfig = decode(&body, &CONFIG)
+    let config: AutopilotConfig = read(&body)
         .map_err(|error| Failure::bad_request(format!("Bad request: Error parsing autopilot config: {error}")))?;
     let cas = call.query.get("cas").map(parse_u64).transpose();
     let cas = cas.map_err(|error| Failure::bad_request(format!("Bad request: Error parsing cas value: {error}")))?;

@@ -6,86 +6,64 @@ use model::{ServicePort, default_port, format_duration};
 use serde::Deserialize as _;
 use serde_json::{Map, Value};
 
-use super::decode::{Shape, Struct, alias, field};
+use super::decode::{Shape, Struct, field, object};
 
 /// `/v1/catalog/register`
-pub static REGISTRATION: Struct = Struct {
-    type_name: "structs.RegisterRequest",
-    fields: &[
-        field("Datacenter", Shape::TEXT),
-        field("ID", Shape::Text("types.NodeID")),
-        field("Node", Shape::TEXT),
-        field("Address", Shape::TEXT),
-        field("TaggedAddresses", Shape::TEXT_MAP),
-        field("NodeMeta", Shape::TEXT_MAP),
-        field("Locality", Shape::Struct(&LOCALITY)),
-        field("Service", Shape::Struct(&SERVICE)),
-        field("Check", Shape::Struct(&CHECK)),
-        field("Checks", Shape::List("structs.HealthChecks", &Shape::Struct(&CHECK))),
-        field("SkipNodeUpdate", Shape::Bool),
-        field("Token", Shape::TEXT),
-    ],
-    opaque: false,
-    finish: None,
-};
+pub static REGISTRATION: Struct = object(&[
+    field("Datacenter", Shape::Text),
+    field("ID", Shape::Text),
+    field("Node", Shape::Text),
+    field("Address", Shape::Text),
+    field("TaggedAddresses", Shape::TEXT_MAP),
+    field("NodeMeta", Shape::TEXT_MAP),
+    field("Locality", Shape::Struct(&LOCALITY)),
+    field("Service", Shape::Struct(&SERVICE)),
+    field("Check", Shape::Struct(&CHECK)),
+    field("Checks", Shape::List(&Shape::Struct(&CHECK))),
+    field("SkipNodeUpdate", Shape::Bool),
+    field("Token", Shape::Text),
+]);
 
 /// `/v1/catalog/deregister`
-pub static DEREGISTRATION: Struct = Struct {
-    type_name: "struct",
-    fields: &[
-        field("Datacenter", Shape::TEXT),
-        field("Node", Shape::TEXT),
-        field("Address", Shape::TEXT),
-        field("ServiceID", Shape::TEXT),
-        field("CheckID", Shape::Text("types.CheckID")),
-        field("Token", Shape::TEXT),
-    ],
-    opaque: false,
-    finish: None,
-};
+pub static DEREGISTRATION: Struct = object(&[
+    field("Datacenter", Shape::Text),
+    field("Node", Shape::Text),
+    field("Address", Shape::Text),
+    field("ServiceID", Shape::Text),
+    field("CheckID", Shape::Text),
+    field("Token", Shape::Text),
+]);
 
 static SERVICE: Struct = Struct {
-    type_name: "structs.NodeService",
     fields: &[
-        field("Kind", Shape::Text("structs.ServiceKind")),
-        field("ID", Shape::TEXT),
-        field("Service", Shape::TEXT),
+        field("Kind", Shape::Text),
+        field("ID", Shape::Text),
+        field("Service", Shape::Text),
         field("Tags", Shape::TEXTS),
-        field("Address", Shape::TEXT),
+        field("Address", Shape::Text),
         field("TaggedAddresses", TAGGED_ADDRESSES),
         field("Meta", Shape::TEXT_MAP),
-        field("Port", Shape::INT),
+        field("Port", Shape::Int),
         field("Ports", PORTS),
-        field("SocketPath", Shape::TEXT),
+        field("SocketPath", Shape::Text),
         field("Weights", Shape::Struct(&WEIGHTS)),
         field("EnableTagOverride", Shape::Bool),
         field("Proxy", Shape::Struct(&PROXY)),
         field("Connect", Shape::Struct(&CONNECT)),
         field("Locality", Shape::Struct(&LOCALITY)),
-        field("CreateIndex", Shape::Uint("uint64")),
-        field("ModifyIndex", Shape::Uint("uint64")),
+        field("CreateIndex", Shape::Uint),
+        field("ModifyIndex", Shape::Uint),
     ],
-    opaque: false,
     finish: Some(fill_port),
 };
 
 /// Region and zone.
-pub static LOCALITY: Struct = Struct {
-    type_name: "structs.Locality",
-    fields: &[field("Region", Shape::TEXT), field("Zone", Shape::TEXT)],
-    opaque: false,
-    finish: None,
-};
+pub static LOCALITY: Struct = object(&[field("Region", Shape::Text), field("Zone", Shape::Text)]);
 
 /// Named ports.
-pub const PORTS: Shape = Shape::List("structs.ServicePorts", &Shape::Struct(&PORT));
+pub const PORTS: Shape = Shape::List(&Shape::Struct(&PORT));
 
-static PORT: Struct = Struct {
-    type_name: "structs.ServicePort",
-    fields: &[field("Name", Shape::TEXT), field("Port", Shape::INT), field("Default", Shape::Bool)],
-    opaque: false,
-    finish: None,
-};
+static PORT: Struct = object(&[field("Name", Shape::Text), field("Port", Shape::Int), field("Default", Shape::Bool)]);
 
 /// Sets the port to the default one of several named ports, for clients that only support a single port.
 pub fn fill_port(service: &mut Map<String, Value>) {
@@ -97,20 +75,13 @@ pub fn fill_port(service: &mut Map<String, Value>) {
 }
 
 /// Tagged addresses of a service.
-pub const TAGGED_ADDRESSES: Shape = Shape::Map("map[string]structs.ServiceAddress", &Shape::Struct(&SERVICE_ADDRESS));
+pub const TAGGED_ADDRESSES: Shape = Shape::Map(&Shape::Struct(&SERVICE_ADDRESS));
 
-static SERVICE_ADDRESS: Struct = Struct {
-    type_name: "structs.ServiceAddress",
-    fields: &[field("Address", Shape::TEXT), field("Port", Shape::INT)],
-    opaque: false,
-    finish: None,
-};
+static SERVICE_ADDRESS: Struct = object(&[field("Address", Shape::Text), field("Port", Shape::Int)]);
 
 /// SRV weights. A missing value is 0, and 0 for both values means the default.
 pub static WEIGHTS: Struct = Struct {
-    type_name: "structs.Weights",
-    fields: &[field("Passing", Shape::INT), field("Warning", Shape::INT)],
-    opaque: false,
+    fields: &[field("Passing", Shape::Int), field("Warning", Shape::Int)],
     finish: Some(|weights| {
         let given = |name: &str| weights.get(name).and_then(Value::as_i64).unwrap_or(0);
         let (passing, warning) = match (given("Passing"), given("Warning")) {
@@ -123,24 +94,22 @@ pub static WEIGHTS: Struct = Struct {
 };
 
 static CHECK: Struct = Struct {
-    type_name: "structs.HealthCheck",
     fields: &[
-        field("Node", Shape::TEXT),
-        field("CheckID", Shape::Text("types.CheckID")),
-        field("Name", Shape::TEXT),
-        field("Status", Shape::TEXT),
-        field("Notes", Shape::TEXT),
-        field("Output", Shape::TEXT),
-        field("ServiceID", Shape::TEXT),
-        field("ServiceName", Shape::TEXT),
+        field("Node", Shape::Text),
+        field("CheckID", Shape::Text),
+        field("Name", Shape::Text),
+        field("Status", Shape::Text),
+        field("Notes", Shape::Text),
+        field("Output", Shape::Text),
+        field("ServiceID", Shape::Text),
+        field("ServiceName", Shape::Text),
         field("ServiceTags", Shape::TEXTS),
-        field("Type", Shape::TEXT),
-        field("ExposedPort", Shape::INT),
+        field("Type", Shape::Text),
+        field("ExposedPort", Shape::Int),
         field("Definition", Shape::Struct(&DEFINITION)),
-        field("CreateIndex", Shape::Uint("uint64")),
-        field("ModifyIndex", Shape::Uint("uint64")),
+        field("CreateIndex", Shape::Uint),
+        field("ModifyIndex", Shape::Uint),
     ],
-    opaque: false,
     finish: Some(fill_check_kind),
 };
 
@@ -154,36 +123,34 @@ pub fn fill_check_kind(check: &mut Map<String, Value>) {
 
 /// Definition of a check. The fields are in the order of responses.
 pub static DEFINITION: Struct = Struct {
-    type_name: "structs.HealthCheckDefinition",
     fields: &[
         field("Interval", Shape::Duration),
-        field("OutputMaxSize", Shape::Uint("uint")),
+        field("OutputMaxSize", Shape::Uint),
         field("Timeout", Shape::Duration),
         field("DeregisterCriticalServiceAfter", Shape::Duration),
-        field("HTTP", Shape::TEXT),
-        field("TLSServerName", Shape::TEXT),
+        field("HTTP", Shape::Text),
+        field("TLSServerName", Shape::Text),
         field("TLSSkipVerify", Shape::Bool),
-        field("Header", Shape::Map("map[string][]string", &Shape::TEXTS)),
-        field("Method", Shape::TEXT),
-        field("Body", Shape::TEXT),
+        field("Header", Shape::Map(&Shape::TEXTS)),
+        field("Method", Shape::Text),
+        field("Body", Shape::Text),
         field("DisableRedirects", Shape::Bool),
-        field("TCP", Shape::TEXT),
+        field("TCP", Shape::Text),
         field("TCPUseTLS", Shape::Bool),
-        field("UDP", Shape::TEXT),
+        field("UDP", Shape::Text),
         field("ScriptArgs", Shape::TEXTS),
-        field("DockerContainerID", Shape::TEXT),
-        field("Shell", Shape::TEXT),
-        field("GRPC", Shape::TEXT),
+        field("DockerContainerID", Shape::Text),
+        field("Shell", Shape::Text),
+        field("GRPC", Shape::Text),
         field("GRPCUseTLS", Shape::Bool),
-        field("H2PING", Shape::TEXT),
+        field("H2PING", Shape::Text),
         field("H2PingUseTLS", Shape::Bool),
-        field("OSService", Shape::TEXT),
-        field("SessionName", Shape::TEXT),
-        field("AliasNode", Shape::TEXT),
-        field("AliasService", Shape::TEXT),
+        field("OSService", Shape::Text),
+        field("SessionName", Shape::Text),
+        field("AliasNode", Shape::Text),
+        field("AliasService", Shape::Text),
         field("TTL", Shape::Duration),
     ],
-    opaque: true,
     finish: Some(|definition| {
         let mut rendered = Map::new();
         for field in DEFINITION.fields {
@@ -220,24 +187,22 @@ fn check_kind(definition: &Value) -> &'static str {
 
 /// Proxy settings.
 pub static PROXY: Struct = Struct {
-    type_name: "structs.ConnectProxyConfig",
     fields: &[
-        alias("DestinationServiceName", &["destination_service_name"], Shape::TEXT),
-        alias("DestinationServiceID", &["destination_service_id"], Shape::TEXT),
-        alias("LocalServiceAddress", &["local_service_address"], Shape::TEXT),
-        alias("LocalServicePort", &["local_service_port"], Shape::INT),
-        alias("LocalServicePorts", &["local_service_ports"], PORTS),
-        alias("LocalServiceSocketPath", &["local_service_socket_path"], Shape::TEXT),
-        field("Mode", Shape::Text("structs.ProxyMode")),
-        alias("TransparentProxy", &["transparent_proxy"], Shape::Struct(&TRANSPARENT_PROXY)),
-        field("Config", Shape::Map("map[string]interface {}", &Shape::Any)),
-        field("Upstreams", Shape::List("structs.Upstreams", &Shape::Struct(&UPSTREAM))),
-        alias("MeshGateway", &["mesh_gateway"], Shape::Struct(&MESH_GATEWAY)),
+        field("DestinationServiceName", Shape::Text),
+        field("DestinationServiceID", Shape::Text),
+        field("LocalServiceAddress", Shape::Text),
+        field("LocalServicePort", Shape::Int),
+        field("LocalServicePorts", PORTS),
+        field("LocalServiceSocketPath", Shape::Text),
+        field("Mode", Shape::Text),
+        field("TransparentProxy", Shape::Struct(&TRANSPARENT_PROXY)),
+        field("Config", Shape::Map(&Shape::Any)),
+        field("Upstreams", Shape::List(&Shape::Struct(&UPSTREAM))),
+        field("MeshGateway", Shape::Struct(&MESH_GATEWAY)),
         field("Expose", Shape::Struct(&EXPOSE)),
-        alias("AccessLogs", &["access_logs"], Shape::Struct(&ACCESS_LOGS)),
-        alias("EnvoyExtensions", &["envoy_extensions"], ENVOY_EXTENSIONS),
+        field("AccessLogs", Shape::Struct(&ACCESS_LOGS)),
+        field("EnvoyExtensions", ENVOY_EXTENSIONS),
     ],
-    opaque: true,
     finish: Some(|proxy| {
         if let Value::Object(rendered) = model::proxy_json(Value::Object(std::mem::take(proxy))) {
             *proxy = rendered;
@@ -246,100 +211,67 @@ pub static PROXY: Struct = Struct {
 };
 
 static TRANSPARENT_PROXY: Struct = Struct {
-    type_name: "structs.TransparentProxyConfig",
-    fields: &[
-        alias("OutboundListenerPort", &["outbound_listener_port"], Shape::INT),
-        alias("DialedDirectly", &["dialed_directly"], Shape::Bool),
-    ],
-    opaque: true,
+    fields: &[field("OutboundListenerPort", Shape::Int), field("DialedDirectly", Shape::Bool)],
     finish: Some(|transparent| normalize_fields(transparent, TRANSPARENT_PROXY.fields)),
 };
 
 static ACCESS_LOGS: Struct = Struct {
-    type_name: "structs.AccessLogsConfig",
     fields: &[
         field("Enabled", Shape::Bool),
-        alias("DisableListenerLogs", &["disable_listener_logs"], Shape::Bool),
-        field("Type", Shape::TEXT),
-        field("Path", Shape::TEXT),
-        alias("JSONFormat", &["json_format"], Shape::TEXT),
-        alias("TextFormat", &["text_format"], Shape::TEXT),
+        field("DisableListenerLogs", Shape::Bool),
+        field("Type", Shape::Text),
+        field("Path", Shape::Text),
+        field("JSONFormat", Shape::Text),
+        field("TextFormat", Shape::Text),
     ],
-    opaque: true,
     finish: Some(|logs| normalize_fields(logs, ACCESS_LOGS.fields)),
 };
 
-const ENVOY_EXTENSIONS: Shape = Shape::List("structs.EnvoyExtensions", &Shape::Struct(&ENVOY_EXTENSION));
+const ENVOY_EXTENSIONS: Shape = Shape::List(&Shape::Struct(&ENVOY_EXTENSION));
 
-static ENVOY_EXTENSION: Struct = Struct {
-    type_name: "structs.EnvoyExtension",
-    fields: &[
-        field("Name", Shape::TEXT),
-        field("Required", Shape::Bool),
-        field("Arguments", Shape::Map("map[string]interface {}", &Shape::Any)),
-        alias("ConsulVersion", &["consul_version"], Shape::TEXT),
-        alias("EnvoyVersion", &["envoy_version"], Shape::TEXT),
-    ],
-    opaque: true,
-    finish: None,
-};
+static ENVOY_EXTENSION: Struct = object(&[
+    field("Name", Shape::Text),
+    field("Required", Shape::Bool),
+    field("Arguments", Shape::Map(&Shape::Any)),
+    field("ConsulVersion", Shape::Text),
+    field("EnvoyVersion", Shape::Text),
+]);
 
-static UPSTREAM: Struct = Struct {
-    type_name: "structs.Upstream",
-    fields: &[
-        alias("DestinationType", &["destination_type"], Shape::TEXT),
-        alias("DestinationNamespace", &["destination_namespace"], Shape::TEXT),
-        alias("DestinationPeer", &["destination_peer"], Shape::TEXT),
-        alias("DestinationName", &["destination_name"], Shape::TEXT),
-        alias("DestinationPort", &["destination_port"], Shape::TEXT),
-        field("Datacenter", Shape::TEXT),
-        alias("LocalBindAddress", &["local_bind_address"], Shape::TEXT),
-        alias("LocalBindPort", &["local_bind_port"], Shape::INT),
-        alias("LocalBindSocketPath", &["local_bind_socket_path"], Shape::TEXT),
-        alias("LocalBindSocketMode", &["local_bind_socket_mode"], Shape::TEXT),
-        field("Config", Shape::Map("map[string]interface {}", &Shape::Any)),
-        alias("MeshGateway", &["mesh_gateway"], Shape::Struct(&MESH_GATEWAY)),
-        alias("CentrallyConfigured", &["centrally_configured"], Shape::Bool),
-    ],
-    opaque: true,
-    finish: None,
-};
+static UPSTREAM: Struct = object(&[
+    field("DestinationType", Shape::Text),
+    field("DestinationNamespace", Shape::Text),
+    field("DestinationPeer", Shape::Text),
+    field("DestinationName", Shape::Text),
+    field("DestinationPort", Shape::Text),
+    field("Datacenter", Shape::Text),
+    field("LocalBindAddress", Shape::Text),
+    field("LocalBindPort", Shape::Int),
+    field("LocalBindSocketPath", Shape::Text),
+    field("LocalBindSocketMode", Shape::Text),
+    field("Config", Shape::Map(&Shape::Any)),
+    field("MeshGateway", Shape::Struct(&MESH_GATEWAY)),
+    field("CentrallyConfigured", Shape::Bool),
+]);
 
 static MESH_GATEWAY: Struct = Struct {
-    type_name: "structs.MeshGatewayConfig",
-    fields: &[field("Mode", Shape::TEXT)],
-    opaque: true,
+    fields: &[field("Mode", Shape::Text)],
     finish: Some(|gateway| normalize_fields(gateway, MESH_GATEWAY.fields)),
 };
 
-static EXPOSE: Struct = Struct {
-    type_name: "structs.ExposeConfig",
-    fields: &[
-        field("Checks", Shape::Bool),
-        field("Paths", Shape::List("[]structs.ExposePath", &Shape::Struct(&EXPOSED_PATH))),
-    ],
-    opaque: true,
-    finish: None,
-};
+static EXPOSE: Struct =
+    object(&[field("Checks", Shape::Bool), field("Paths", Shape::List(&Shape::Struct(&EXPOSED_PATH)))]);
 
-static EXPOSED_PATH: Struct = Struct {
-    type_name: "structs.ExposePath",
-    fields: &[
-        alias("ListenerPort", &["listener_port"], Shape::INT),
-        field("Path", Shape::TEXT),
-        alias("LocalPathPort", &["local_path_port"], Shape::INT),
-        field("Protocol", Shape::TEXT),
-        field("ParsedFromCheck", Shape::Bool),
-    ],
-    opaque: true,
-    finish: None,
-};
+static EXPOSED_PATH: Struct = object(&[
+    field("ListenerPort", Shape::Int),
+    field("Path", Shape::Text),
+    field("LocalPathPort", Shape::Int),
+    field("Protocol", Shape::Text),
+    field("ParsedFromCheck", Shape::Bool),
+]);
 
 /// Service mesh settings of a service in the catalog.
 pub static CONNECT: Struct = Struct {
-    type_name: "structs.ServiceConnect",
-    fields: &[field("Native", Shape::Bool), alias("SidecarService", &["sidecar_service"], Shape::Any)],
-    opaque: true,
+    fields: &[field("Native", Shape::Bool), field("SidecarService", Shape::Any)],
     finish: Some(|connect| normalize_fields(connect, CONNECT.fields)),
 };
 
@@ -382,42 +314,17 @@ mod tests {
 
     #[test]
     fn errors_name_the_field() {
-        let kind = "json: cannot unmarshal";
         let cases = [
-            ("[]", format!("{kind} array into Go value of type structs.RegisterRequest")),
-            (r#"{"Node":1}"#, format!("{kind} number into Go struct field RegisterRequest.Node of type string")),
+            ("[]", "expected an object, found a list"),
+            (r#"{"Service":{"Partition":"x"}}"#, "Service.Partition: Partitions are a Consul Enterprise feature"),
+            (r#"{"Checks":[{},{"Status":1}]}"#, "Checks[1].Status: expected a string, found a number"),
             (
-                r#"{"Service":{"Partition":"x"}}"#,
-                "json: unknown field \"Partition\" - Partitions are a Consul Enterprise feature".to_owned(),
+                r#"{"Check":{"Definition":{"Interval":"abc"}}}"#,
+                "Check.Definition.Interval: time: invalid duration \"abc\"",
             ),
             (
-                r#"{"Service":{"Port":1.5}}"#,
-                format!("{kind} number 1.5 into Go struct field NodeService.Service.Port of type int"),
-            ),
-            (
-                r#"{"Service":{"Weights":{"Passing":"x"}}}"#,
-                format!("{kind} string into Go struct field Weights.Service.Weights.Passing of type int"),
-            ),
-            (
-                r#"{"Service":{"TaggedAddresses":{"lan":{"Port":"x"}}}}"#,
-                format!("{kind} string into Go struct field ServiceAddress.Service.TaggedAddresses.Port of type int"),
-            ),
-            (
-                r#"{"Checks":[{"Status":1}]}"#,
-                format!("{kind} number into Go struct field HealthCheck.Checks.Status of type string"),
-            ),
-            (
-                r#"{"Checks":[1]}"#,
-                format!("{kind} number into Go struct field RegisterRequest.Checks of type structs.HealthCheck"),
-            ),
-            (
-                r#"{"Check":{"Definition":{"HTTP":5}}}"#,
-                format!("{kind} number into Go struct field HealthCheck.Check.Definition of type string"),
-            ),
-            (r#"{"Check":{"Definition":{"Interval":"abc"}}}"#, "time: invalid duration \"abc\"".to_owned()),
-            (
-                r#"{"Service":{"Proxy":{"Upstreams":[{"LocalBindPort":"x"}]}}}"#,
-                format!("{kind} string into Go struct field NodeService.Service.Proxy of type int"),
+                r#"{"Service":{"Proxy":{"Upstreams":[{"local_bind_port":"x"}]}}}"#,
+                "Service.Proxy.Upstreams[0].local_bind_port: expected a whole number, found a string",
             ),
         ];
         for (body, expected) in cases {

@@ -1,37 +1,32 @@
 //! `/v1/coordinate`.
 
 use http::StatusCode;
-use model::{NodeCoordinate, NodeName};
+use model::{Coordinate, NodeCoordinate, NodeName};
+use serde::Deserialize;
 use server::request::{Body, Cluster, Query, Response, Write};
 
-use super::decode::{Shape, Struct, field};
 use super::extract::{Call, unexpected};
 use super::reply::{Answer, Failure, Reply};
 
-static COORDINATE: Struct = Struct {
-    type_name: "coordinate.Coordinate",
-    fields: &[
-        field("Vec", Shape::List("[]float64", &Shape::Float)),
-        field("Error", Shape::Float),
-        field("Adjustment", Shape::Float),
-        field("Height", Shape::Float),
-    ],
-    opaque: false,
-    finish: None,
-};
+/// Body of `/v1/coordinate/update`.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Update {
+    datacenter: String,
+    node: NodeName,
+    segment: String,
+    coord: Option<Position>,
+}
 
-static UPDATE: Struct = Struct {
-    type_name: "structs.CoordinateUpdateRequest",
-    fields: &[
-        field("Datacenter", Shape::TEXT),
-        field("Node", Shape::TEXT),
-        field("Segment", Shape::TEXT),
-        field("Coord", Shape::Struct(&COORDINATE)),
-        field("Token", Shape::TEXT),
-    ],
-    opaque: false,
-    finish: None,
-};
+/// Coordinate whose missing values are 0, not the initial values of a node.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Position {
+    vec: Vec<f64>,
+    error: f64,
+    adjustment: f64,
+    height: f64,
+}
 
 fn check_enabled(call: &Call<'_>) -> Result<(), Failure> {
     let refused = || Failure::new(StatusCode::UNAUTHORIZED, "Coordinate support disabled");
@@ -76,21 +71,11 @@ async fn read(call: &Call<'_>, query: Query, needs_rows: bool) -> Answer {
 /// Updates the coordinate of a node.
 pub async fn update(call: &mut Call<'_>) -> Answer {
     check_enabled(call)?;
-    let body = call.take_body().await?;
-    let wrong = |error: &dyn std::fmt::Display| Failure::bad_request(format!("Request decode failed: {error}"));
-    let given: serde_json::Value = super::decode::decode(&body, &UPDATE).map_err(|error| wrong(&error))?;
-    if given.get("Coord").is_none_or(serde_json::Value::is_null) {
+    let Update { datacenter, node, segment, coord } = call.json().await?;
+    let Some(Position { vec, error, adjustment, height }) = coord else {
         return Err(Failure::bad_request("Missing Coord: where the node is"));
-    }
-    let datacenter = given.get("Datacenter").and_then(|text| text.as_str()).unwrap_or_default().to_owned();
-    let mut coordinate: NodeCoordinate = serde_json::from_value(given.clone()).map_err(|error| wrong(&error))?;
-    // Missing values are 0, not the initial values of a node.
-    let number = |name: &str| given["Coord"].get(name).and_then(serde_json::Value::as_f64).unwrap_or_default();
-    coordinate.coord.error = number("Error");
-    coordinate.coord.height = number("Height");
-    if given["Coord"].get("Vec").is_none_or(serde_json::Value::is_null) {
-        coordinate.coord.vec.clear();
-    }
+    };
+    let coordinate = NodeCoordinate { node, segment, coord: Coordinate { vec, error, adjustment, height } };
     let datacenter = if datacenter.is_empty() { call.query.text("dc").to_owned() } else { datacenter };
     call.write_in(&datacenter, Write::Coordinate(coordinate)).await?;
     Ok(Reply::empty(StatusCode::OK))

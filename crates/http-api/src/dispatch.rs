@@ -178,6 +178,9 @@ fn trace(mut span: Span, method: &Method, route: &'static str, status: StatusCod
 /// Renders a response and adds the configured headers.
 async fn render_with_headers(state: &HttpState, reply: Answer, render_options: RenderOptions) -> Response {
     let mut response = render(reply, render_options).await;
+    if state.translate_wan_addresses {
+        response.headers_mut().insert("x-consul-translate-addresses", HeaderValue::from_static("true"));
+    }
     state.policy.add_headers(response.headers_mut());
     response
 }

@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use http::header::{AUTHORIZATION, CONTENT_LENGTH};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use http_body_util::BodyExt;
+pub use lenient::parse_bool;
 use model::{NodeName, TextMap, Token, parse_duration};
 use server::acl::Caller;
 use server::request::{
@@ -20,7 +21,7 @@ use server::request::{
 use super::HttpState;
 use super::accept::preferred;
 use super::budgets::{Allowance, require_authentication};
-use super::decode::{Struct, decode, is_default_tenancy};
+use super::decode::{DecodeError, Struct, decode, is_default_tenancy};
 use super::limits::{BODY_BYTES_MAX, BODY_PAUSE_MAX};
 use super::query::Query;
 use super::reply::{Answer, Failure, Reply};
@@ -276,7 +277,12 @@ impl Call<'_> {
     /// Decodes the JSON body with a schema.
     pub async fn take_json<T: serde::de::DeserializeOwned>(&mut self, shape: &'static Struct) -> Result<T, Failure> {
         let body = self.take_body().await?;
-        decode(&body, shape).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))
+        Ok(decode(&body, shape)?)
+    }
+
+    /// Decodes the JSON body into a type.
+    pub async fn json<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, Failure> {
+        Ok(super::decode::read(&self.take_body().await?)?)
     }
 
     /// Sends a write to the servers of a datacenter.
@@ -340,6 +346,12 @@ impl Call<'_> {
             }
         }
         Ok(whole.into_bytes())
+    }
+}
+
+impl From<DecodeError> for Failure {
+    fn from(error: DecodeError) -> Self {
+        Self::bad_request(format!("Request decode failed: {error}"))
     }
 }
 
@@ -434,14 +446,4 @@ pub fn parse_u64(text: &str) -> Result<u64, String> {
         return Err(format!("strconv.ParseUint: parsing {text:?}: invalid syntax"));
     }
     text.parse().map_err(|_| format!("strconv.ParseUint: parsing {text:?}: value out of range"))
-}
-
-/// Parses a boolean as in Consul's API: `1`, `t`, `true` etc. Returns `None` if it is invalid.
-#[must_use]
-pub fn parse_bool(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
-        "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),
-        _ => None,
-    }
 }

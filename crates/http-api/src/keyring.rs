@@ -6,12 +6,9 @@ use serde::Deserialize;
 use serf::keyring::{KeyOperation, KeyReport, RELAY_FACTOR_MAX, WireReport, errors, run};
 use server::request::{Action, Cluster, Response};
 
-use super::decode::{Shape, Struct, decode, field};
+use super::decode::read;
 use super::extract::{Call, parse_bool, unexpected};
 use super::reply::{Answer, Failure, Reply};
-
-static REQUEST: Struct =
-    Struct { type_name: "agent.keyringArgs", fields: &[field("Key", Shape::TEXT)], opaque: false, finish: None };
 
 #[derive(Deserialize)]
 struct Body {
@@ -29,7 +26,7 @@ pub async fn list(call: &Call<'_>) -> Answer {
 pub async fn change(call: &mut Call<'_>, operation: KeyOperation) -> Answer {
     let (relay_factor, local_only) = options(call)?;
     let body = call.take_body().await?;
-    let decoded: Result<Body, _> = decode(&body, &REQUEST);
+    let decoded: Result<Body, _> = read(&body);
     let key = decoded.map_err(|error| bad(format!("Request decode failed: {error}")))?.key;
     if local_only {
         return Err(bad("Invalid use of local-only: local-only can only be set for list requests"));

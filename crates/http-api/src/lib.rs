@@ -26,7 +26,6 @@ mod gzip;
 mod health;
 pub mod host_info;
 mod internal;
-mod json;
 mod keyring;
 mod kv;
 pub mod limits;

@@ -32,8 +32,6 @@ pub const LINGER_WAIT: Duration = Duration::from_millis(500);
 pub const LINGER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Delay after a failure to accept a connection (out of file descriptors).
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Maximum number of connections that wait to be accepted.
-pub const BACKLOG: i32 = 1024;
 /// Maximum file size of a custom web UI (`ui_dir`) in bytes.
 pub const UI_FILE_BYTES_MAX: u64 = 16 << 20;
 /// Timeout for requests to Prometheus for the web UI.
@@ -42,8 +40,6 @@ pub const METRICS_PROXY_TIMEOUT: Duration = Duration::from_secs(10);
 pub const GZIP_BYTES_MIN: usize = 1024;
 /// Maximum size of a body that is compressed on the connection's thread, in bytes.
 pub const GZIP_INLINE_BYTES_MAX: usize = 64 * 1024;
-/// Maximum nesting of a JSON request.
-pub const JSON_DEPTH_MAX: usize = 128;
 /// Maximum number of logged unknown JSON fields; each is logged once.
 pub const UNKNOWN_FIELDS_MAX: usize = 256;
 /// Maximum length of a logged unknown JSON field in bytes.

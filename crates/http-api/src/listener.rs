@@ -1,5 +1,7 @@
 //! HTTP server: connection limits, handling of slow clients, and graceful shutdown.
 
+mod raw_target;
+
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -12,7 +14,7 @@ use backend::connection_limit::ConnectionLimiter;
 use futures::TryFutureExt as _;
 use futures::future::{BoxFuture, Either};
 use http::{HeaderValue, Request, Uri};
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -26,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::Service;
 
+use self::raw_target::Escaping;
 use super::extract::Client;
 use super::limits::{
     ACCEPT_PAUSE, CONNECTIONS_MAX, HEAD_BYTES_BOUNDS, HEAD_BYTES_MAX, HEAD_WAIT, LINGER_BYTES_MAX, LINGER_WAIT,
@@ -169,7 +172,9 @@ impl Server {
         let (router, write_timeout) = (self.router.clone(), self.configured.write_timeout);
         let (least, most) = HEAD_BYTES_BOUNDS;
         let head_bytes = self.configured.head_bytes.map_or(HEAD_BYTES_MAX, |bytes| bytes.clamp(least, most));
+        let (stream, body_length) = Escaping::new(stream);
         let service = service_fn(move |mut request: Request<Incoming>| {
+            body_length.report(request.body().size_hint().exact());
             if let Some(peer) = peer {
                 request.extensions_mut().insert(Client(peer.ip()));
             }
@@ -200,7 +205,7 @@ impl Server {
         if let Err(error) = result {
             tracing::debug!(%error, ?peer, "HTTP connection ended");
         }
-        close(connection.into_parts().io.into_inner()).await;
+        close(connection.into_parts().io.into_inner().into_inner()).await;
     }
 }
 

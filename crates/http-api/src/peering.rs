@@ -7,27 +7,8 @@ use serde::Deserialize;
 use server::peering::{PeeringQuery, PeeringRequest};
 use server::request::{Cluster, Query, Response};
 
-use super::decode::{Shape, Struct, field};
 use super::extract::{Call, unexpected};
 use super::reply::{Answer, Failure, Reply};
-
-static GENERATE: Struct = Struct {
-    type_name: "api.PeeringGenerateTokenRequest",
-    fields: &[
-        field("PeerName", Shape::TEXT),
-        field("Meta", Shape::TEXT_MAP),
-        field("ServerExternalAddresses", Shape::TEXTS),
-    ],
-    opaque: false,
-    finish: None,
-};
-
-static ESTABLISH: Struct = Struct {
-    type_name: "api.PeeringEstablishRequest",
-    fields: &[field("PeerName", Shape::TEXT), field("PeeringToken", Shape::TEXT), field("Meta", Shape::TEXT_MAP)],
-    opaque: false,
-    finish: None,
-};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -40,7 +21,7 @@ struct Body {
 
 /// `POST /v1/peering/token`
 pub async fn generate_token(call: &mut Call<'_>) -> Answer {
-    let body: Body = call.take_json(&GENERATE).await?;
+    let body: Body = call.json().await?;
     let addresses = body.server_external_addresses;
     let request = PeeringRequest::GenerateToken { name: body.peer_name, meta: body.meta, addresses };
     match change(call, request).await? {
@@ -51,7 +32,7 @@ pub async fn generate_token(call: &mut Call<'_>) -> Answer {
 
 /// `POST /v1/peering/establish`
 pub async fn establish(call: &mut Call<'_>) -> Answer {
-    let body: Body = call.take_json(&ESTABLISH).await?;
+    let body: Body = call.json().await?;
     if body.peering_token.is_empty() {
         let text = "PeeringToken is required in the payload when establishing a new peering.";
         return Err(Failure::bad_request(text));

@@ -14,74 +14,9 @@ use server::request::{
 use uuid::Uuid;
 
 use super::cached::mark_hit;
-use super::decode::{Shape, Struct, alias, decode, field};
 use super::extract::{Call, parse_bool};
 use super::reply::{Answer, Failure, Reply};
 use super::wan_addresses::with_wan_addresses;
-
-static FAILOVER: Struct = Struct {
-    type_name: "structs.QueryDatacenterOptions",
-    fields: &[
-        field("NearestN", Shape::INT),
-        field("Datacenters", Shape::TEXTS),
-        field("Targets", Shape::List("[]structs.QueryFailoverTarget", &Shape::Struct(&TARGET))),
-    ],
-    opaque: false,
-    finish: None,
-};
-
-static TARGET: Struct = Struct {
-    type_name: "structs.QueryFailoverTarget",
-    fields: &[alias("Peer", &["PeerName"], Shape::TEXT), field("Datacenter", Shape::TEXT)],
-    opaque: false,
-    finish: None,
-};
-
-static SERVICE: Struct = Struct {
-    type_name: "structs.ServiceQuery",
-    fields: &[
-        field("Service", Shape::TEXT),
-        alias("Peer", &["PeerName"], Shape::TEXT),
-        field("SamenessGroup", Shape::TEXT),
-        field("Failover", Shape::Struct(&FAILOVER)),
-        field("OnlyPassing", Shape::Bool),
-        field("IgnoreCheckIDs", Shape::List("[]types.CheckID", &Shape::Text("types.CheckID"))),
-        field("Near", Shape::TEXT),
-        field("Tags", Shape::TEXTS),
-        field("NodeMeta", Shape::TEXT_MAP),
-        field("ServiceMeta", Shape::TEXT_MAP),
-        field("Connect", Shape::Bool),
-    ],
-    opaque: false,
-    finish: None,
-};
-
-static TEMPLATE: Struct = Struct {
-    type_name: "structs.QueryTemplateOptions",
-    fields: &[field("Type", Shape::TEXT), field("Regexp", Shape::TEXT), field("RemoveEmptyTags", Shape::Bool)],
-    opaque: false,
-    finish: None,
-};
-
-static DNS: Struct =
-    Struct { type_name: "structs.QueryDNSOptions", fields: &[field("TTL", Shape::TEXT)], opaque: false, finish: None };
-
-static QUERY: Struct = Struct {
-    type_name: "structs.PreparedQuery",
-    fields: &[
-        field("ID", Shape::TEXT),
-        field("Name", Shape::TEXT),
-        field("Session", Shape::TEXT),
-        field("Token", Shape::TEXT),
-        field("Template", Shape::Struct(&TEMPLATE)),
-        field("Service", Shape::Struct(&SERVICE)),
-        field("DNS", Shape::Struct(&DNS)),
-        field("CreateIndex", Shape::Uint("uint64")),
-        field("ModifyIndex", Shape::Uint("uint64")),
-    ],
-    opaque: false,
-    finish: None,
-};
 
 /// Common fields at the end of query responses.
 #[derive(Serialize)]
@@ -118,7 +53,7 @@ pub async fn list(call: &mut Call<'_>) -> Answer {
 
 /// Creates a query.
 pub async fn create(call: &mut Call<'_>) -> Answer {
-    let mut query: PreparedQuery = call.take_json(&QUERY).await?;
+    let mut query: PreparedQuery = call.json().await?;
     if !query.id.is_empty() {
         return Err(Failure::internal("ID must be empty when creating a new prepared query"));
     }
@@ -151,7 +86,7 @@ pub async fn update(call: &mut Call<'_>) -> Answer {
     refuse_verbs(call, &Method::PUT)?;
     let body = call.take_body().await?;
     // Without a body, a missing query is reported before any other error.
-    let mut query = if body.is_empty() { PreparedQuery::default() } else { decode_query(&body)? };
+    let mut query = if body.is_empty() { PreparedQuery::default() } else { super::decode::read(&body)? };
     query.id = String::from_utf8_lossy(call.path_suffix).into_owned();
     change(call, QueryChange::Update(query)).await
 }
@@ -161,10 +96,6 @@ pub async fn delete(call: &mut Call<'_>) -> Answer {
     refuse_verbs(call, &Method::DELETE)?;
     let id = String::from_utf8_lossy(call.path_suffix).into_owned();
     change(call, QueryChange::Delete { id }).await
-}
-
-fn decode_query(body: &[u8]) -> Result<PreparedQuery, Failure> {
-    decode(body, &QUERY).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))
 }
 
 /// Executions and explanations only support GET.

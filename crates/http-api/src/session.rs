@@ -1,14 +1,14 @@
 //! `/v1/session`.
 
 use http::{HeaderName, HeaderValue, StatusCode};
-use model::{CheckId, Json, NodeName, SERF_CHECK_ID, ServiceCheck, Session, SessionBehavior, SessionId, parse_nanos};
+use lenient::Node;
+use model::{CheckId, Json, NodeName, SERF_CHECK_ID, ServiceCheck, Session, SessionBehavior, SessionId};
 use serde::{Deserialize, Serialize};
 use server::request::{Body, Cluster, Query, Response, Write};
 use uuid::Uuid;
 
-use super::decode::{Shape, Struct, decode, field};
+use super::decode::{nanos, read as read_body};
 use super::extract::{Call, unexpected};
-use super::json::{Node, parse};
 use super::reply::{Answer, Failure, Reply};
 
 const MISSING_SESSION: &str = "Missing session";
@@ -18,27 +18,6 @@ const LOCK_DELAY: i64 = 15_000_000_000;
 
 /// Lock delays below this value are interpreted as seconds instead of nanoseconds.
 const LOCK_DELAY_SECONDS_BELOW: i64 = 1000;
-
-static SERVICE_CHECK: Struct =
-    Struct { type_name: "structs.ServiceCheck", fields: &[field("ID", Shape::TEXT)], opaque: false, finish: None };
-
-/// `/v1/session/create`
-static SESSION: Struct = Struct {
-    type_name: "struct { LockDelay interface {}; *structs.Alias }",
-    fields: &[
-        field("ID", Shape::TEXT),
-        field("Name", Shape::TEXT),
-        field("Node", Shape::TEXT),
-        field("LockDelay", Shape::Any),
-        field("Behavior", Shape::Text("structs.SessionBehavior")),
-        field("TTL", Shape::TEXT),
-        field("NodeChecks", Shape::TEXTS),
-        field("ServiceChecks", Shape::List("[]structs.ServiceCheck", &Shape::Struct(&SERVICE_CHECK))),
-        field("Checks", Shape::List("[]types.CheckID", &Shape::Text("types.CheckID"))),
-    ],
-    opaque: false,
-    finish: None,
-};
 
 /// Fields of the `create` body that were provided.
 #[derive(Debug, Default, Deserialize)]
@@ -72,11 +51,7 @@ pub async fn create(call: &mut Call<'_>) -> Answer {
 
 fn read_session(body: &[u8], own_node: &NodeName) -> Result<Session, Failure> {
     let failed = |reason: &dyn std::fmt::Display| Failure::bad_request(format!("Request decode failed: {reason}"));
-    let given: CreateFields = if body.is_empty() {
-        CreateFields::default()
-    } else {
-        decode(body, &SESSION).map_err(|error| failed(&error))?
-    };
+    let given: CreateFields = if body.is_empty() { CreateFields::default() } else { read_body(body)? };
     let behavior = match given.behavior.as_str() {
         "" | "release" => SessionBehavior::Release,
         "delete" => SessionBehavior::Delete,
@@ -118,19 +93,14 @@ fn bindings(
 }
 
 fn is_null(body: &[u8], name: &str) -> bool {
-    match parse(body) {
-        Ok(Node::Map(pairs)) => pairs.iter().any(|(key, value)| key.eq_ignore_ascii_case(name) && *value == Node::Null),
+    match Node::parse(body) {
+        Ok(Node::Map(pairs)) => pairs.iter().any(|(key, value)| lenient::same_name(key, name) && *value == Node::Null),
         _ => false,
     }
 }
 
 fn lock_delay(given: &Json) -> Result<i64, model::InvalidDuration> {
-    let delay = match given {
-        Json::Null => return Ok(LOCK_DELAY),
-        Json::String(text) => parse_nanos(text)?,
-        Json::Number(number) => number.as_i64().or_else(|| number.as_f64().map(|it| it as i64)).unwrap_or(0),
-        _ => 0,
-    };
+    let delay = if given.is_null() { LOCK_DELAY } else { nanos(&given.into())? };
     Ok(if delay < LOCK_DELAY_SECONDS_BELOW { delay.wrapping_mul(1_000_000_000) } else { delay })
 }
 

@@ -6,13 +6,11 @@ use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use backend::listen;
 use config::UnixSockets;
 use rpc::tls::AgentTls;
-use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-
-use super::limits::BACKLOG;
 
 /// Connection of any type.
 pub(super) trait Wire: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
@@ -66,15 +64,11 @@ impl Drop for SocketFile {
 /// # Errors
 /// If an address cannot be bound.
 pub fn bind(addresses: &[SocketAddr], tls: Option<&Arc<AgentTls>>) -> Result<Vec<Listener>, BindError> {
-    let open = |address: SocketAddr| -> io::Result<Listener> {
-        let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-        socket.set_reuse_address(true)?;
-        socket.set_nonblocking(true)?;
-        socket.bind(&address.into())?;
-        socket.listen(BACKLOG)?;
-        Ok(Listener::Tcp(socket.into(), tls.cloned()))
+    let open = |address| match listen::tcp(address) {
+        Ok(socket) => Ok(Listener::Tcp(socket, tls.cloned())),
+        Err(reason) => Err(BindError::Address { address, reason }),
     };
-    addresses.iter().map(|&address| open(address).map_err(|reason| BindError::Address { address, reason })).collect()
+    listen::addresses(addresses).into_iter().map(open).collect()
 }
 
 /// Opens the Unix sockets and replaces those left by an earlier process.

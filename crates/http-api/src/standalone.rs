@@ -50,6 +50,7 @@ impl StandaloneAgent {
             node_id: "an-id".to_owned(),
             server: false,
             xds_port: -1,
+            xds_tls_port: -1,
         };
         let context = AgentContext {
             events: Events::new(lan.clone(), local.clone()),

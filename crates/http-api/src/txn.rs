@@ -49,8 +49,8 @@ async fn read_operations(call: &mut Call<'_>) -> Result<Vec<TxnOp>, Failure> {
             )
         })
         .await?;
-    let parsed = decode_shape::<Option<Vec<Operation>>>(&body, &OPERATIONS);
-    let operations = parsed.map_err(|error| bad_body(&error))?.unwrap_or_default();
+    let parsed = decode_shape::<Vec<Operation>>(&body, &OPERATIONS);
+    let operations = parsed.map_err(|error| bad_body(&error))?;
     if operations.len() > limits.txn_operations_max {
         return Err(Failure::new(
             StatusCode::PAYLOAD_TOO_LARGE,

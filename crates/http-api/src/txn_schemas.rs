@@ -1,5 +1,5 @@
 //! Schema for the body of `/v1/txn`. Its objects are those of Consul's client library, not those of the catalog
-//! endpoints: names are matched more strictly, and missing lists are `null`.
+//! endpoints: missing lists are `null`.
 
 use model::{HealthCheck, Key, Node, NodeName, NodeService, SessionId};
 use serde::Deserialize;
@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::catalog_schemas::{
     CONNECT, DEFINITION, LOCALITY, PORTS, PROXY, TAGGED_ADDRESSES, WEIGHTS, fill_check_kind, fill_port,
 };
-use super::decode::{Field, Shape, Struct, field};
+use super::decode::{Field, Shape, Struct, field, object};
 
 /// Operation of a transaction. Only the first of these fields that is set is used.
 #[derive(Debug, Default, Deserialize)]
@@ -78,108 +78,84 @@ pub struct CheckOperation {
 }
 
 /// `/v1/txn`
-pub static OPERATIONS: Shape = Shape::List("api.TxnOps", &Shape::Struct(&OPERATION));
+pub static OPERATIONS: Shape = Shape::List(&Shape::Struct(&OPERATION));
 
-static OPERATION: Struct = object(
-    "api.TxnOp",
-    &[
-        field("KV", Shape::Struct(&KV)),
-        field("Node", Shape::Struct(&NODE_OPERATION)),
-        field("Service", Shape::Struct(&SERVICE_OPERATION)),
-        field("Check", Shape::Struct(&CHECK_OPERATION)),
-    ],
-);
+static OPERATION: Struct = object(&[
+    field("KV", Shape::Struct(&KV)),
+    field("Node", Shape::Struct(&NODE_OPERATION)),
+    field("Service", Shape::Struct(&SERVICE_OPERATION)),
+    field("Check", Shape::Struct(&CHECK_OPERATION)),
+]);
 
-static KV: Struct = object(
-    "api.KVTxnOp",
-    &[
-        field("Verb", Shape::Text("api.KVOp")),
-        field("Key", Shape::TEXT),
-        field("Value", Shape::Text("[]uint8")),
-        field("Flags", Shape::Uint("uint64")),
-        field("Index", Shape::Uint("uint64")),
-        field("Session", Shape::TEXT),
-        field("TTL", Shape::TEXT),
-    ],
-);
+static KV: Struct = object(&[
+    field("Verb", Shape::Text),
+    field("Key", Shape::Text),
+    field("Value", Shape::Text),
+    field("Flags", Shape::Uint),
+    field("Index", Shape::Uint),
+    field("Session", Shape::Text),
+    field("TTL", Shape::Text),
+]);
 
-static NODE_OPERATION: Struct =
-    object("api.NodeTxnOp", &[field("Verb", Shape::Text("api.NodeOp")), field("Node", Shape::Struct(&NODE))]);
+static NODE_OPERATION: Struct = object(&[field("Verb", Shape::Text), field("Node", Shape::Struct(&NODE))]);
 
-static NODE: Struct = object(
-    "api.Node",
-    &[
-        field("ID", Shape::TEXT),
-        field("Node", Shape::TEXT),
-        field("Address", Shape::TEXT),
-        field("Datacenter", Shape::TEXT),
-        field("TaggedAddresses", Shape::TEXT_MAP),
-        field("Meta", Shape::TEXT_MAP),
-        field("Locality", Shape::Struct(&LOCALITY)),
-        field("CreateIndex", Shape::Uint("uint64")),
-        field("ModifyIndex", Shape::Uint("uint64")),
-    ],
-);
+static NODE: Struct = object(&[
+    field("ID", Shape::Text),
+    field("Node", Shape::Text),
+    field("Address", Shape::Text),
+    field("Datacenter", Shape::Text),
+    field("TaggedAddresses", Shape::TEXT_MAP),
+    field("Meta", Shape::TEXT_MAP),
+    field("Locality", Shape::Struct(&LOCALITY)),
+    field("CreateIndex", Shape::Uint),
+    field("ModifyIndex", Shape::Uint),
+]);
 
-static SERVICE_OPERATION: Struct = object(
-    "api.ServiceTxnOp",
-    &[
-        field("Verb", Shape::Text("api.ServiceOp")),
-        field("Node", Shape::TEXT),
-        field("Service", Shape::Struct(&SERVICE)),
-    ],
-);
+static SERVICE_OPERATION: Struct =
+    object(&[field("Verb", Shape::Text), field("Node", Shape::Text), field("Service", Shape::Struct(&SERVICE))]);
 
-static SERVICE: Struct = Struct { finish: Some(fill_port), ..object("api.AgentService", SERVICE_FIELDS) };
+static SERVICE: Struct = Struct { finish: Some(fill_port), ..object(SERVICE_FIELDS) };
 
 const SERVICE_FIELDS: &[Field] = &[
-    field("Kind", Shape::Text("api.ServiceKind")),
-    field("ID", Shape::TEXT),
-    field("Service", Shape::TEXT),
+    field("Kind", Shape::Text),
+    field("ID", Shape::Text),
+    field("Service", Shape::Text),
     field("Tags", Shape::TEXTS),
     field("Meta", Shape::TEXT_MAP),
-    field("Port", Shape::INT),
+    field("Port", Shape::Int),
     field("Ports", PORTS),
-    field("SocketPath", Shape::TEXT),
-    field("Datacenter", Shape::TEXT),
+    field("SocketPath", Shape::Text),
+    field("Datacenter", Shape::Text),
     field("Locality", Shape::Struct(&LOCALITY)),
-    field("Address", Shape::TEXT),
+    field("Address", Shape::Text),
     field("TaggedAddresses", TAGGED_ADDRESSES),
     field("Weights", Shape::Struct(&WEIGHTS)),
     field("EnableTagOverride", Shape::Bool),
-    field("CreateIndex", Shape::Uint("uint64")),
-    field("ModifyIndex", Shape::Uint("uint64")),
-    field("ContentHash", Shape::TEXT),
+    field("CreateIndex", Shape::Uint),
+    field("ModifyIndex", Shape::Uint),
+    field("ContentHash", Shape::Text),
     field("Proxy", Shape::Struct(&PROXY)),
     field("Connect", Shape::Struct(&CONNECT)),
 ];
 
-static CHECK_OPERATION: Struct =
-    object("api.CheckTxnOp", &[field("Verb", Shape::Text("api.CheckOp")), field("Check", Shape::Struct(&CHECK))]);
+static CHECK_OPERATION: Struct = object(&[field("Verb", Shape::Text), field("Check", Shape::Struct(&CHECK))]);
 
 static CHECK: Struct = Struct {
     finish: Some(fill_check_kind),
-    ..object(
-        "api.HealthCheck",
-        &[
-            field("Node", Shape::TEXT),
-            field("CheckID", Shape::TEXT),
-            field("Name", Shape::TEXT),
-            field("Status", Shape::TEXT),
-            field("Notes", Shape::TEXT),
-            field("Output", Shape::TEXT),
-            field("ServiceID", Shape::TEXT),
-            field("ServiceName", Shape::TEXT),
-            field("ServiceTags", Shape::TEXTS),
-            field("Type", Shape::TEXT),
-            field("ExposedPort", Shape::INT),
-            field("Definition", Shape::Struct(&DEFINITION)),
-            field("CreateIndex", Shape::Uint("uint64")),
-            field("ModifyIndex", Shape::Uint("uint64")),
-        ],
-    )
+    ..object(&[
+        field("Node", Shape::Text),
+        field("CheckID", Shape::Text),
+        field("Name", Shape::Text),
+        field("Status", Shape::Text),
+        field("Notes", Shape::Text),
+        field("Output", Shape::Text),
+        field("ServiceID", Shape::Text),
+        field("ServiceName", Shape::Text),
+        field("ServiceTags", Shape::TEXTS),
+        field("Type", Shape::Text),
+        field("ExposedPort", Shape::Int),
+        field("Definition", Shape::Struct(&DEFINITION)),
+        field("CreateIndex", Shape::Uint),
+        field("ModifyIndex", Shape::Uint),
+    ])
 };
-
-const fn object(type_name: &'static str, fields: &'static [Field]) -> Struct {
-    Struct { type_name, fields, opaque: false, finish: None }
-}

@@ -2,26 +2,28 @@
 
 use std::sync::Arc;
 
-use model::{CheckServiceNode, Node, NodeService, NodeServices, QueryExecution, ServiceInstance};
+use model::{
+    AddressChoice, CheckServiceNode, Family, Node, NodeService, NodeServices, QueryExecution, ServiceInstance,
+};
 use server::request::{Answer as Rows, Body, Form, Query, ReadOptions};
 
 use super::extract::Call;
 use super::reply::{Answer, Failure, Reply};
 
-/// Name of the tagged WAN address.
-const WAN: &str = "wan";
+const CHOICE: AddressChoice = AddressChoice { family: Family::Any, is_wan: true };
 
 fn node(node: &Arc<Node>) -> Arc<Node> {
-    let outside = node.tagged_addresses.as_ref().and_then(|tagged| tagged.get(WAN)).filter(|it| !it.is_empty());
-    let moved = |address: &String| Arc::new(Node { address: address.clone(), ..Node::clone(node) });
-    outside.map_or_else(|| Arc::clone(node), moved)
+    match CHOICE.of_node(node) {
+        same if same == node.address => Arc::clone(node),
+        address => Arc::new(Node { address: address.to_owned(), ..Node::clone(node) }),
+    }
 }
 
 fn service(service: &Arc<NodeService>) -> Arc<NodeService> {
-    let Some(outside) = service.tagged_addresses.get(WAN).filter(|it| !it.address.is_empty()) else {
-        return Arc::clone(service);
-    };
-    Arc::new(NodeService { address: outside.address.clone(), port: outside.port, ..NodeService::clone(service) })
+    match (CHOICE.of_service(service), CHOICE.port(service)) {
+        (address, port) if address == service.address && port == service.port => Arc::clone(service),
+        (address, port) => Arc::new(NodeService { address: address.to_owned(), port, ..NodeService::clone(service) }),
+    }
 }
 
 fn instance(row: &CheckServiceNode) -> CheckServiceNode {
@@ -93,7 +95,7 @@ impl Call<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::ServiceAddress;
+    use model::{ServiceAddress, WAN_ADDRESS_TAG as WAN};
 
     #[test]
     fn wan_addresses_replace_the_local_ones() {
@@ -109,6 +111,8 @@ mod tests {
             NodeService { port: 80, tagged_addresses: [(WAN.to_owned(), outside)].into(), ..NodeService::default() };
         let after = service(&Arc::new(before));
         assert_eq!((after.address.as_str(), after.port), ("99.0.0.2", 8080));
+        let tagged_addresses = [(WAN.to_owned(), ServiceAddress { address: "99.0.0.2".to_owned(), port: 0 })].into();
+        assert_eq!(service(&Arc::new(NodeService { port: 80, tagged_addresses, ..NodeService::default() })).port, 80);
         assert_eq!(service(&Arc::new(NodeService { port: 80, ..NodeService::default() })).port, 80);
     }
 }

@@ -108,9 +108,8 @@ impl LocalError {
             | Self::MissingCheckName
             | Self::InvalidUpdateStatus(_) => 400,
             Self::Unauthorized(error) if error.kind == ErrorKind::Denied => 403,
-            Self::UnknownService(_) => 404,
-            Self::UnknownServiceOfCheck(_)
-            | Self::RemoteScriptsDisabled
+            Self::UnknownService(_) | Self::UnknownServiceOfCheck(_) => 404,
+            Self::RemoteScriptsDisabled
             | Self::ScriptsDisabled
             | Self::MissingServiceId
             | Self::MissingCheckId

@@ -5,6 +5,7 @@
 //! crate has no access to the store, the network or the clock.
 
 mod acl;
+mod address_choice;
 mod autopilot;
 mod base64;
 mod central_config;
@@ -51,6 +52,7 @@ pub use acl::{
     MANAGEMENT_POLICY_ID, MANAGEMENT_POLICY_NAME, NodeIdentity, READ_ONLY_POLICY_ID, READ_ONLY_POLICY_NAME,
     ServiceIdentity, TemplateVariables, TemplatedPolicy,
 };
+pub use address_choice::{AddressChoice, Family, WAN_ADDRESS_TAG};
 pub use autopilot::{
     AutopilotChange, AutopilotConfig, AutopilotHealth, AutopilotState, ServerHealth, ServerState, ServiceUsage,
 };

@@ -65,7 +65,7 @@ pub struct ServiceQuery {
     /// Failover targets for when the local datacenter has no healthy instance.
     pub failover: QueryFailover,
     /// Cluster peer from which the service is imported; empty for the local cluster.
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(alias = "PeerName", skip_serializing_if = "String::is_empty")]
     pub peer: String,
     /// Sameness group whose members are tried in order, as an alternative to `Failover`.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -106,6 +106,7 @@ pub struct QueryFailover {
 #[serde(rename_all = "PascalCase", default)]
 pub struct QueryTarget {
     /// Name of a cluster peer, or empty.
+    #[serde(alias = "PeerName")]
     pub peer: String,
     /// Name of a datacenter, or empty.
     pub datacenter: String,

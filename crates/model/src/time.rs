@@ -36,16 +36,36 @@ impl Timestamp {
         format!("{trimmed}Z")
     }
 
-    /// Parses an RFC 3339 time in UTC (`Z`). Go's zero time is 0. Returns `None` for invalid text and for other times
+    /// Parses an RFC 3339 time. Go's zero time is 0. Returns `None` for invalid text and for other times
     /// before 1970.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if text == ZERO_TEXT {
             return Some(Self(0));
         }
-        let since = humantime::parse_rfc3339(text).ok()?.duration_since(UNIX_EPOCH).ok()?;
+        let (local, east) = split_offset(text)?;
+        let local = humantime::parse_rfc3339(&format!("{local}Z")).ok()?;
+        let offset = Duration::from_secs(east.unsigned_abs());
+        let time = if east < 0 { local.checked_add(offset) } else { local.checked_sub(offset) };
+        let since = time?.duration_since(UNIX_EPOCH).ok()?;
         u64::try_from(since.as_nanos()).ok().map(Self)
     }
+}
+
+/// Splits a time into its local part and its offset from UTC in seconds.
+fn split_offset(text: &str) -> Option<(&str, i64)> {
+    if let Some(local) = text.strip_suffix('Z') {
+        return Some((local, 0));
+    }
+    let (local, offset) = text.split_at_checked(text.len().checked_sub("+00:00".len())?)?;
+    let [sign @ (b'+' | b'-'), h1 @ b'0'..=b'2', h2 @ b'0'..=b'9', b':', m1 @ b'0'..=b'5', m2 @ b'0'..=b'9'] =
+        *offset.as_bytes()
+    else {
+        return None;
+    };
+    let number = |tens: u8, ones: u8| i64::from((tens - b'0') * 10 + (ones - b'0'));
+    let seconds = number(h1, h2) * 3600 + number(m1, m2) * 60;
+    Some((local, if sign == b'-' { -seconds } else { seconds }))
 }
 
 impl Serialize for Timestamp {
@@ -62,7 +82,7 @@ impl<'de> Deserialize<'de> for Timestamp {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
             let text = String::deserialize(deserializer)?;
-            Self::parse(&text).ok_or_else(|| D::Error::custom(format!("{text:?} is not an RFC 3339 time in UTC")))
+            Self::parse(&text).ok_or_else(|| D::Error::custom(format!("{text:?} is not an RFC 3339 time from 1970 on")))
         } else {
             u64::deserialize(deserializer).map(Self)
         }
@@ -79,6 +99,8 @@ mod tests {
             assert_eq!(Timestamp::parse(text).expect("a time").to_rfc3339(), text);
         }
         assert_eq!(Timestamp::parse("0001-01-01T00:00:00Z"), Some(Timestamp(0)));
+        assert_eq!(Timestamp::parse("2027-01-01T01:30:00.5+02:00"), Timestamp::parse("2026-12-31T23:30:00.5Z"));
+        assert_eq!(Timestamp::parse("1970-01-01T00:00:00-00:01"), Some(Timestamp(60_000_000_000)));
         assert_eq!(Timestamp::parse("yesterday"), None);
     }
 }

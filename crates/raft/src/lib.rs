@@ -9,6 +9,7 @@
 
 mod blocking;
 pub mod codec;
+pub mod compaction;
 mod elections;
 mod group_commit;
 mod health;

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use model::{NodeName, ServerId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, InitializeError, LinearizableReadError, RaftError};
-use openraft::{ChangeMembers, LogIdOptionExt, Raft, RaftMetrics, ReadPolicy, ServerState};
+use openraft::{ChangeMembers, Raft, RaftMetrics, ReadPolicy, ServerState};
 use rpc::directory::Directory;
 use rpc::limits;
 use rpc::pool::ConnectionPool;
@@ -37,9 +37,6 @@ use super::storage::rejoin::Rejoin;
 use super::storage::{RaftFiles, Storage, StorageError};
 use super::types::{Command, Peer, PeerId, TypeConfig, Vote};
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
-
-/// Minimum interval of the checks whether a snapshot is due.
-const SNAPSHOT_INTERVAL_MIN: Duration = Duration::from_millis(5);
 
 /// Timeout for membership changes.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -102,6 +99,7 @@ type Removals = Arc<Mutex<BTreeMap<Uuid, Instant>>>;
 pub struct RaftNode {
     pub(super) raft: Raft<TypeConfig, StateMachine>,
     pub(super) settings: Arc<RaftSettings>,
+    pub(super) compaction: watch::Sender<super::compaction::Compaction>,
     pub(super) last_contact: Arc<LastContact>,
     pub(super) directory: Directory,
     pub(super) log: LogStore,
@@ -162,8 +160,8 @@ impl RaftNode {
                 removals.clone(),
                 inbound.unstored_vote(),
             ));
-            tokio::spawn(take_snapshots(raft.clone(), settings.snapshot_threshold, settings.snapshot_interval));
             let node = Self {
+                compaction: super::compaction::start(raft.clone(), &settings),
                 raft,
                 settings: Arc::new(settings),
                 last_contact,
@@ -589,25 +587,6 @@ async fn open_storage(settings: &RaftSettings) -> Result<(Storage, Rejoin), Star
         storage.log.save_vote(&vote).await.map_err(StartError::DataDir)?;
     }
     Ok((storage, Rejoin::new(files, forgotten)))
-}
-
-/// Regularly checks the log, and creates a snapshot if there are enough entries since the last one. Runs until Raft
-/// stops.
-async fn take_snapshots(raft: Raft<TypeConfig, StateMachine>, threshold: u64, interval: Duration) {
-    loop {
-        // The random interval prevents servers that were started together from writing their snapshots at the same
-        // time.
-        sleep(interval.max(SNAPSHOT_INTERVAL_MIN).mul_f64(rand::random_range(1.0..2.0))).await;
-        let (is_running, changed) = {
-            let metrics = raft.metrics();
-            let metrics = metrics.borrow_watched();
-            let covered = metrics.snapshot.index().unwrap_or(0);
-            (metrics.running_state.is_ok(), metrics.last_applied.index().unwrap_or(0).saturating_sub(covered))
-        };
-        if !is_running || (changed >= threshold.max(1) && raft.trigger().snapshot().await.is_err()) {
-            return;
-        }
-    }
 }
 
 /// Keeps [`LeaderState`] and the addresses from the configuration up to date until Raft stops.

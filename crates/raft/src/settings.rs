@@ -126,13 +126,12 @@ impl RaftSettings {
             // A server whose disk was reset to an older state receives the missing entries again. Without this, its
             // leader would stop.
             allow_log_reversion: Some(true),
-            // See `take_snapshots` in `node`.
+            // `compaction` takes the snapshots and purges the log.
             snapshot_policy: SnapshotPolicy::Never,
-            max_in_snapshot_log_to_keep: self.trailing_logs,
+            max_in_snapshot_log_to_keep: u64::MAX,
             // A follower with a greater lag receives a snapshot. The threshold must exceed the distance between two
             // snapshots.
             replication_lag_threshold: threshold + self.trailing_logs + 1,
-            purge_batch_size: 1024.min(threshold),
             install_snapshot_timeout: 600_000,
             ..Config::default()
         }

@@ -136,8 +136,8 @@ impl Server {
     fn reset_index(&self, write: &AclWrite) -> u64 {
         let (AclWrite::Bootstrap { .. }, Some(path)) = (write, &self.bootstrap_reset) else { return 0 };
         let Ok(text) = std::fs::read_to_string(path) else { return 0 };
-        text.trim().parse().unwrap_or_else(|_| {
-            tracing::warn!(target: "agent::acl", path = %path.display(), "the file must contain only the reset index");
+        text.split_whitespace().next().unwrap_or_default().parse().unwrap_or_else(|_| {
+            tracing::warn!(target: "agent::acl", path = %path.display(), "the file must start with the reset index");
             0
         })
     }

@@ -141,7 +141,20 @@ impl Snapshot {
     /// # Errors
     /// Returns an error if the writer fails.
     pub fn write_to(&self, output: &mut impl Write) -> io::Result<u64> {
-        let mut out = Output { output, crc: crc32fast::Hasher::new(), bytes: 0, records: 0, buffer: Vec::new() };
+        self.write_as(Encoding::Binary, output)
+    }
+
+    /// Writes each record as a line of JSON with its `Type` and `Data`, including secrets.
+    ///
+    /// # Errors
+    /// Returns an error if the writer fails.
+    pub fn write_json_to(&self, output: &mut impl Write) -> io::Result<()> {
+        self.write_as(Encoding::Json, output).map(drop)
+    }
+
+    fn write_as(&self, encoding: Encoding, output: &mut impl Write) -> io::Result<u64> {
+        let crc = crc32fast::Hasher::new();
+        let mut out = Output { output, encoding, crc, bytes: 0, records: 0, buffer: Vec::new() };
         out.write(MAGIC)?;
         out.write(&[FORMAT])?;
         out.write(&self.tables.index.to_le_bytes())?;
@@ -244,8 +257,16 @@ fn write_acl<W: Write>(acl: &AclTables, out: &mut Output<'_, W>) -> io::Result<(
     acl.server_secret.as_ref().map_or(Ok(()), |secret| out.record(ACL_SERVER_SECRET, secret))
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Encoding {
+    Binary,
+    /// Only the records, for people to read.
+    Json,
+}
+
 struct Output<'a, W> {
     output: &'a mut W,
+    encoding: Encoding,
     crc: crc32fast::Hasher,
     bytes: u64,
     records: u64,
@@ -254,12 +275,20 @@ struct Output<'a, W> {
 
 impl<W: Write> Output<'_, W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.encoding == Encoding::Json {
+            return Ok(());
+        }
         self.crc.update(bytes);
         self.bytes += bytes.len() as u64;
         self.output.write_all(bytes)
     }
 
     fn record(&mut self, kind: u8, body: &impl Serialize) -> io::Result<()> {
+        if self.encoding == Encoding::Json && kind != END {
+            write!(self.output, r#"{{"Type":"{}","Data":"#, name(kind).unwrap_or("Unknown"))?;
+            serde_json::to_writer(&mut self.output, body)?;
+            return self.output.write_all(b"}\n");
+        }
         let mut buffer = std::mem::take(&mut self.buffer);
         buffer.clear();
         buffer.extend_from_slice(&[kind, 0, 0, 0, 0]);

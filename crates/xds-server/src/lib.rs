@@ -123,14 +123,13 @@ fn exposed_path(check: &local::CheckSpec, listener_port: i64) -> Option<ExposedP
 /// # Errors
 /// Fails when an address cannot be used; the text names it.
 pub fn bind(addresses: &[SocketAddr]) -> io::Result<Vec<StdListener>> {
-    let bind = |address: &SocketAddr| {
-        let socket = StdListener::bind(address).and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
-        socket.map_err(|error| {
+    let bind = |address| {
+        backend::listen::tcp(address).map_err(|error| {
             io::Error::new(
                 error.kind(),
                 format!("cannot serve Envoy proxies at {address}: {error}; see ports.grpc and ports.grpc_tls"),
             )
         })
     };
-    addresses.iter().map(bind).collect()
+    backend::listen::addresses(addresses).into_iter().map(bind).collect()
 }

@@ -26,7 +26,12 @@ const NEWER_HEADERS: &[&str] =
     &["x-consul-default-acl-policy", "x-consul-query-backend", "x-consul-results-filtered-by-acls"];
 /// JSON fields of versions after 1.8.7, with the text before and after their values. They are only compared in cases
 /// with `@ newer`.
-const NEWER_FIELDS: &[(&str, &str)] = &[(r#""ExposedPort":"#, ","), (r#","consul-version":""#, "\"")];
+const NEWER_FIELDS: &[(&str, &str)] = &[
+    (r#""ExposedPort":"#, ","),
+    (r#","consul-version":""#, "\""),
+    (r#","TransparentProxy":{}"#, ""),
+    (r#","AccessLogs":{}"#, ""),
+];
 /// Prefix of the headers that Concord adds; separate tests check them.
 const ADDED: &str = "x-concord-";
 /// Maximum length of a compared body. Only the start of longer ones is compared.
@@ -65,7 +70,7 @@ impl Names {
                 format!("{name}: {value}").trim_end().to_owned()
             })
             .collect();
-        let mut text = certificates::hide(&response.text());
+        let mut text = hide_decoder_details(certificates::hide(&response.text()));
         // Newer versions include more fields in the hash.
         let hash = response.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("x-consul-contenthash"));
         if let Some((_, hash)) = hash {
@@ -118,6 +123,26 @@ impl Names {
         }
         out.push_str(rest);
         out
+    }
+}
+
+/// Replaces the description of an invalid body with its kind. Go's texts describe its own parser and types, and Concord's
+/// name the position or the field; the tests of the decoder check those.
+fn hide_decoder_details(text: String) -> String {
+    const CONTEXTS: [&str; 5] =
+        ["decode failed: ", "decoding failed: ", "request body: ", "parse body: ", "autopilot config: "];
+    const SYNTAX: [&str; 4] = ["EOF", "unexpected EOF", "invalid character", "invalid JSON"];
+    let Some(end) = CONTEXTS.iter().find_map(|context| Some(text.find(context)? + context.len())) else { return text };
+    let (context, reason) = text.split_at(end);
+    let after_path = reason.split_once(": ").filter(|(path, _)| !path.contains(' ')).map_or(reason, |(_, rest)| rest);
+    if SYNTAX.iter().any(|start| reason.starts_with(start)) {
+        format!("{context}<invalid JSON>")
+    } else if after_path.starts_with("cannot unmarshal") || after_path.starts_with("expected ") {
+        format!("{context}<wrong type>")
+    } else if after_path.starts_with("time: ") {
+        format!("{context}{after_path}")
+    } else {
+        text
     }
 }
 

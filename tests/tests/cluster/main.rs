@@ -5,6 +5,7 @@ mod autopilot;
 mod bad_input;
 mod bad_requests;
 mod budgets;
+mod compatibility;
 mod damage;
 mod data_directory;
 mod datacenters;

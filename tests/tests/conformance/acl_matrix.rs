@@ -293,6 +293,9 @@ fn is_deliberate(path: &str, token: &str) -> bool {
     match path {
         // Newer versions return status 404 for a missing object and name it.
         _ if MISSING.contains(&path) => token == "management",
+        // Newer versions return status 404 for an unknown ID.
+        "agent/check/deregister/nc" => true,
+        "agent/service/deregister/w2" => token == "management",
         // Newer versions report which token does not exist.
         "acl/token/self" => matches!(token, "none" | "unknown"),
         // Newer versions have a second built-in policy.

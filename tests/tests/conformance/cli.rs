@@ -248,6 +248,11 @@ fn compare(oracle: &Program, agent_program: &Program) -> String {
         let words = words(&line.replace("FOLDER", &dir.path().display().to_string()));
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let theirs = normalized(run(oracle, &address, &words), line);
+        // The second deregistration would fail.
+        if let Some(service) = line.strip_prefix("services deregister ").filter(|_| theirs.code == Some(0)) {
+            let name = service.strip_prefix("-id=").unwrap_or("file");
+            agent.put("/v1/agent/service/register", &format!(r#"{{"Name":"{name}"}}"#));
+        }
         let printed = normalized(run(&ours, &address, &words), line);
         if printed != theirs {
             different.push_str(&format!("{line}\n  Consul: {theirs:?}\n  ours:   {printed:?}\n"));

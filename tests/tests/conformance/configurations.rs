@@ -184,7 +184,8 @@ fn concord_loads_each_file_like_consul() {
         leaves("", &serde_json::from_str(&recorded).unwrap(), &mut theirs);
         let paths: BTreeSet<&String> = ours.keys().chain(theirs.keys()).collect();
         for path in paths.into_iter().filter(|path| ours.get(*path) != theirs.get(*path)) {
-            let row = rows.iter().position(|(in_file, of)| (in_file == "*" || *in_file == name) && of == path);
+            let covers = |of: &String| of.strip_suffix('*').map_or(of == path, |start| path.starts_with(start));
+            let row = rows.iter().position(|(in_file, of)| (in_file == "*" || *in_file == name) && covers(of));
             match row {
                 Some(row) => {
                     used.insert(row);

@@ -285,12 +285,16 @@ fn strip_computed_fields(value: &mut Value) {
     }
 }
 
-/// Removes the exposed ports of checks, and the tagged addresses that servers add to mesh services since Consul 1.11.
+/// Removes the exposed ports of checks, empty blocks of defaults, and the tagged addresses that servers add to mesh services since Consul 1.11.
 fn hide_newer_fields(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(hide_newer_fields),
         Value::Object(fields) => {
             fields.remove("ExposedPort");
+            fields.retain(|name, value| {
+                !["TransparentProxy", "AccessLogs"].contains(&name.as_str())
+                    || value.as_object().is_none_or(|it| !it.is_empty())
+            });
             fields.values_mut().for_each(hide_newer_fields);
             fields.retain(|name, value| {
                 let addresses = value.as_object_mut().filter(|_| name.ends_with("TaggedAddresses"));

@@ -72,6 +72,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "connect-ca",
             "filter",
             "gossip",
+            "lenient",
             "local",
             "model",
             "rpc",
@@ -88,6 +89,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "client",
             "config",
             "filter",
+            "lenient",
             "local",
             "model",
             "node-proxy",
@@ -131,7 +133,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("backend", &["acl", "bounded-cache", "config", "connect-ca", "model", "server", "telemetry"]),
     ("load", &["xds"]),
     ("proxy", &["client", "connect-ca", "model"]),
-    ("server", &["acl", "bounded-cache", "connect-ca", "filter", "jwt", "model", "state"]),
+    ("server", &["acl", "bounded-cache", "connect-ca", "filter", "jwt", "lenient", "model", "state"]),
     ("xds", &["connect-ca", "model"]),
     ("archive", &["config", "model", "state"]),
     ("connect-ca", &["model", "state"]),
@@ -159,7 +161,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("xtask", &["config"]),
     ("acl", &["hcl"]),
     ("client", &["model"]),
-    ("config", &["hcl", "model"]),
+    ("config", &["filter", "hcl", "lenient", "model"]),
     ("dns", &["model"]),
     ("operator-api", &["model"]),
     ("state", &["model"]),
@@ -171,12 +173,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gossip", &[]),
     ("hcl", &[]),
     ("jwt", &[]),
+    ("lenient", &[]),
     ("model", &[]),
 ];
 
 /// Crates without IO.
 const PURE: &[&str] =
-    &["acl", "archive", "config", "dns", "filter", "gossip", "hcl", "jwt", "model", "server", "state"];
+    &["acl", "archive", "config", "dns", "filter", "gossip", "hcl", "jwt", "lenient", "model", "server", "state"];
 
 /// Dependencies that pure crates must not have.
 const IMPURE: &[&str] = &["tokio", "hyper", "axum", "socket2", "openraft", "kube", "sled", "reqwest"];

@@ -23,6 +23,22 @@ const SELF: Flag = Flag::new("self", ValueKind::Bool, "Use the token of this req
 const EXPANDED: Flag =
     Flag::new("expanded", ValueKind::Bool, "Also show the rules of its policies, roles and identities.");
 const TOKEN_NAME: Flag = Flag::new("name", ValueKind::Text("string"), "Name of the new token.");
+const ACCESSOR_ID: Flag = Flag::new("accessor-id", ValueKind::Text("string"), "Accessor ID, or a unique prefix of it.");
+const APPEND: [Flag; 8] = [
+    append("append-policy-id"),
+    append("append-policy-name"),
+    append("append-role-id"),
+    append("append-role-name"),
+    append("append-service-identity"),
+    append("append-node-identity"),
+    append("append-templated-policy"),
+    append("append-templated-policy-file"),
+];
+
+const fn append(name: &'static str) -> Flag {
+    Flag::new(name, ValueKind::Text("value"), "Like the flag without append-, but keeps what the token has.")
+}
+
 const MERGE: [Flag; 5] = [
     Flag::new("merge-policies", ValueKind::Bool, "Add to the existing policies instead of replacing them."),
     Flag::new("merge-roles", ValueKind::Bool, "Add to the existing roles instead of replacing them."),
@@ -53,17 +69,20 @@ commands! { "acl token";
     CREATE "create" "Create an ACL token"
         &[TOKEN_NAME, ACCESSOR, SECRET, DESCRIPTION, LOCAL, TTL, POLICY_ID, POLICY_NAME, ROLE_ID, ROLE_NAME, SERVICE_IDENTITY,
           NODE_IDENTITY, TEMPLATED_POLICY, TEMPLATED_POLICY_FILE, VARIABLE, DRY_RUN, FORMAT, META], create;
-    READ "read" "Read an ACL token" &[ID, SELF, EXPANDED, FORMAT, META], read;
+    READ "read" "Read an ACL token" &[ACCESSOR_ID, ID, SELF, EXPANDED, FORMAT, META], read;
     UPDATE "update" "Update an ACL token"
-        &[ID, DESCRIPTION, POLICY_ID, POLICY_NAME, ROLE_ID, ROLE_NAME, SERVICE_IDENTITY, NODE_IDENTITY, TEMPLATED_POLICY,
-          TEMPLATED_POLICY_FILE, VARIABLE, MERGE[0], MERGE[1], MERGE[2], MERGE[3], MERGE[4], UPGRADE, DRY_RUN, FORMAT, META], update;
-    CLONE "clone" "Clone an ACL token" &[ID, DESCRIPTION, FORMAT, META], clone;
-    DELETE "delete" "Delete an ACL token" &[ID, DRY_RUN, FORMAT], delete;
+        &[ACCESSOR_ID, ID, DESCRIPTION, POLICY_ID, POLICY_NAME, ROLE_ID, ROLE_NAME, SERVICE_IDENTITY, NODE_IDENTITY, TEMPLATED_POLICY,
+          TEMPLATED_POLICY_FILE, VARIABLE, MERGE[0], MERGE[1], MERGE[2], MERGE[3], MERGE[4], APPEND[0], APPEND[1],
+          APPEND[2], APPEND[3], APPEND[4], APPEND[5], APPEND[6], APPEND[7], UPGRADE, DRY_RUN, FORMAT, META], update;
+    CLONE "clone" "Clone an ACL token" &[ACCESSOR_ID, ID, DESCRIPTION, FORMAT, META], clone;
+    DELETE "delete" "Delete an ACL token" &[ACCESSOR_ID, ID, DRY_RUN, FORMAT], delete;
     LIST "list" "Lists ACL tokens" &[FORMAT, META], list;
 }
 
 async fn accessor(client: &Client, parsed: &Parsed) -> Result<String, Failure> {
-    let Some(id) = parsed.text("id") else { return Err(Failure::new("Must specify the -id parameter")) };
+    let Some(id) = parsed.text("accessor-id").or_else(|| parsed.text("id")) else {
+        return Err(Failure::new("Must specify the -accessor-id parameter"));
+    };
     let found = full_id(client, parsed, ObjectKind { list: "tokens", noun: "token", id_field: "AccessorID" }, id).await;
     found.map_err(|reason| Failure::new(format!("Error determining token ID: {reason}")))
 }
@@ -79,6 +98,27 @@ fn link_updates(parsed: &Parsed) -> Result<[LinkUpdate; 5], Failure> {
         ("NodeIdentities", "merge-node-identities", node_identities(parsed)?),
         ("TemplatedPolicies", "merge-templated-policies", templated_policies(parsed)?),
     ])
+}
+
+/// Returns the flags with each `-append-X` as `-X` and the flag that preserves the existing rows.
+fn with_merge_flags(parsed: &Parsed) -> Result<Parsed, Failure> {
+    let mut flags = Vec::new();
+    for (name, value) in &parsed.flags {
+        let Some(plain) = name.strip_prefix("append-") else {
+            flags.push((*name, value.clone()));
+            continue;
+        };
+        let kinds = ["policy-", "role-", "service-", "node-", "templated-"].into_iter().zip(&MERGE);
+        for (kind, merge) in kinds.filter(|(kind, _)| plain.starts_with(kind)) {
+            if let Some((other, _)) = parsed.flags.iter().find(|(other, _)| other.starts_with(kind)) {
+                return Err(Failure::new(format!(
+                    "Cannot combine -{name} with -{other}, which replaces what the token has"
+                )));
+            }
+            flags.extend([(plain, value.clone()), (merge.name, "true".to_owned())]);
+        }
+    }
+    Ok(Parsed { flags, args: parsed.args.clone() })
 }
 
 fn create(parsed: &Parsed) -> Outcome {
@@ -120,13 +160,14 @@ fn read(parsed: &Parsed) -> Outcome {
 }
 
 fn update(parsed: &Parsed) -> Outcome {
+    let parsed = &with_merge_flags(parsed)?;
     let link_updates = link_updates(parsed)?;
     with_agent(parsed, async |client| {
         let id = accessor(&client, parsed).await?;
         let old = client.acl_read(&["token", &id], &[], &query_options(parsed)).await;
         let mut body = old.map_err(failed("Error when retrieving current token"))?;
         set(&mut body, "Description", parsed.value("description"));
-        for (key, merge, rows) in link_updates {
+        for (key, merge, rows) in link_updates.into_iter().filter(|(_, _, rows)| !rows.is_empty()) {
             body[key] = if parsed.is_set(merge) { joined(&body, key, rows) } else { Json::Array(rows) };
         }
         put(&client, parsed, &["token", &id], &body, &format!("Failed to update token {id}"), show::token).await

@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use client::PutOptions;
+use lenient::Node;
 use serde::Deserialize;
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
@@ -14,7 +15,7 @@ pub const COMMAND: Command = Command {
     name: "kv import",
     synopsis: "Imports a tree stored as JSON to the KV store",
     usage: "[options] DATA",
-    about: "Writes the entries printed by `consul kv export`. DATA is JSON, @FILE, or - for stdin.",
+    about: "Writes the entries printed by `consul kv export` or returned by `GET /v1/kv/?recurse`. DATA is JSON, @FILE, or - for stdin.",
     flags: &[Flag::new("prefix", ValueKind::Text("string"), "Prefix to add to each key.")],
     shared: Shared::HttpAndServer,
     run: Run::Once(run),
@@ -37,8 +38,9 @@ fn run(parsed: &Parsed) -> Outcome {
         more => return Err(Failure::new(too_many("1", more.len()))),
     };
     let bytes = data(argument).map_err(|cause| Failure::new(format!("Error! {cause}")))?;
-    let entries: Vec<Entry> =
-        serde_json::from_slice(&bytes).map_err(|error| Failure::new(format!("Cannot unmarshal data: {error}")))?;
+    let entries: Vec<Entry> = Node::parse(&bytes)
+        .and_then(|node| lenient::decode(&node, &|_| Ok(())))
+        .map_err(|error| Failure::new(format!("Cannot unmarshal data: {error}")))?;
     let prefix = parsed.value("prefix").unwrap_or_default();
     let datacenter = parsed.value("datacenter").unwrap_or_default();
     with_agent(parsed, async |client| {

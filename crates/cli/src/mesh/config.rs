@@ -12,6 +12,7 @@ use crate::output::pretty_json;
 
 const KIND: Flag = Flag::new("kind", ValueKind::Text("string"), "Kind of the entry.");
 const NAME: Flag = Flag::new("name", ValueKind::Text("string"), "Name of the entry.");
+const FILTER: Flag = Flag::new("filter", ValueKind::Text("string"), "Filter expression, such as Protocol == http.");
 
 /// The row of the group.
 pub const COMMAND: Command = group(
@@ -46,7 +47,7 @@ pub const WRITE: Command = Command {
 /// The row of `read`.
 pub const READ: Command = row("config read", "Read a centralized config entry", &[KIND, NAME], read);
 /// The row of `list`.
-pub const LIST: Command = row("config list", "List centralized config entries of a given kind", &[KIND], list);
+pub const LIST: Command = row("config list", "List centralized config entries of a given kind", &[KIND, FILTER], list);
 /// The row of `delete`.
 pub const DELETE: Command = row(
     "config delete",
@@ -111,7 +112,8 @@ fn read(parsed: &Parsed) -> Outcome {
 fn list(parsed: &Parsed) -> Outcome {
     let kind = required_flag(parsed, "kind")?;
     with_agent(parsed, async |client| {
-        let found = client.document(&["config", kind], &[], &query_options(parsed)).await;
+        let filter: Vec<_> = parsed.text("filter").map(|filter| ("filter", filter)).into_iter().collect();
+        let found = client.document(&["config", kind], &filter, &query_options(parsed)).await;
         let wrong = |error| Failure::new(format!("Error listing config entries for kind {kind:?}: {error}"));
         let found = found.map_err(wrong)?;
         // The only entry of the mesh is shown without its name.

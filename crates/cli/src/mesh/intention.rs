@@ -57,6 +57,8 @@ pub const CHECK: Command = row(
 );
 /// The row of `get`.
 pub const GET: Command = row("intention get", "Show information about an intention.", "[options] SRC DST|ID", &[], get);
+/// The row of `list`.
+pub const LIST: Command = row("intention list", "List all intentions.", "[options]", &[], list);
 /// The row of `match`.
 pub const MATCH: Command = row(
     "intention match",
@@ -105,6 +107,22 @@ pub(super) async fn replace(client: &Client, parsed: &Parsed, old: &Json, new: &
     let mut pairs = datacenter(parsed);
     pairs.extend([("source", source.as_str()), ("destination", destination.as_str())]);
     client.write_document(Method::Put, &EXACT, &pairs, new).await.map(|_| ())
+}
+
+fn list(parsed: &Parsed) -> Outcome {
+    with_agent(parsed, async |client| {
+        let all = client.document(&ALL, &[], &query_options(parsed)).await;
+        let all = all.map_err(|error| Failure::new(format!("Failed to retrieve the intentions list: {error}")))?;
+        let row = |it: &Json| {
+            let id = it["ID"].as_str().unwrap_or_default().to_owned();
+            vec![id, end(it, "Source"), action(it), end(it, "Destination"), it["Precedence"].to_string()]
+        };
+        let rows: Vec<Vec<String>> = all.as_array().into_iter().flatten().map(row).collect();
+        if rows.is_empty() {
+            return Ok(Report { err: "There are no intentions.\n".to_owned(), code: 2, ..Report::default() });
+        }
+        Ok(Report::line(crate::output::table(&["ID", "Source", "Action", "Destination", "Precedence"], &rows)))
+    })
 }
 
 fn plain(error: &dyn std::fmt::Display) -> Failure {

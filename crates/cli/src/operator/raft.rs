@@ -25,7 +25,7 @@ pub const LIST_PEERS: Command = Command {
     synopsis: "Display the current Raft peer configuration",
     usage: "[options]",
     about: "Lists the Raft servers with their role and vote.",
-    flags: &[],
+    flags: &[Flag::new("detailed", ValueKind::Bool, "Accepted for compatibility. The indexes are always shown.")],
     shared: Shared::HttpAndServer,
     run: Run::Once(list_peers),
 };

@@ -21,6 +21,7 @@ pub const COMMAND: Command = Command {
         Flag::new("meta", ValueKind::Text("key=value"), "Metadata of the instance. May be repeated."),
         Flag::new("name", ValueKind::Text("string"), "Name of the service."),
         Flag::new("port", ValueKind::Int, "Port of the instance."),
+        Flag::new("socket", ValueKind::Text("string"), "Path of the Unix socket of the instance."),
         Flag::new("tag", ValueKind::Text("string"), "Tag of the instance. May be repeated."),
         Flag::new("tagged-address", ValueKind::Text("lan=ip:port"), "Tagged address. May be repeated."),
     ],
@@ -53,7 +54,9 @@ fn run(parsed: &Parsed) -> Outcome {
 
 fn from_flags(parsed: &Parsed) -> Result<Json, Failure> {
     let mut service = Map::new();
-    for (flag, field) in [("id", "ID"), ("name", "Name"), ("address", "Address"), ("kind", "Kind")] {
+    for (flag, field) in
+        [("id", "ID"), ("name", "Name"), ("address", "Address"), ("kind", "Kind"), ("socket", "SocketPath")]
+    {
         if let Some(text) = parsed.text(flag) {
             service.insert(field.to_owned(), text.into());
         }

@@ -1,4 +1,4 @@
-//! `consul snapshot inspect`.
+//! `consul snapshot inspect` and `consul snapshot decode`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -37,6 +37,24 @@ pub const COMMAND: Command = Command {
     shared: Shared::None,
     run: Run::Once(run),
 };
+
+/// The row of `decode`.
+pub const DECODE: Command = Command {
+    name: "snapshot decode",
+    synopsis: "Prints the records of a snapshot file as JSON",
+    about: "Verifies a snapshot file of Concord or Consul and prints each record that a restore would keep as a line \
+            of JSON, including tokens and private keys. It does not need an agent.",
+    flags: &[],
+    run: Run::Once(decode),
+    ..COMMAND
+};
+
+fn decode(parsed: &Parsed) -> Outcome {
+    let Opened { meta, state, .. } = open(Path::new(super::file(parsed)?))?;
+    let mut report = Report::line(json!({"Type": "SnapshotHeader", "Data": {"LastIndex": meta.index}}).to_string());
+    state.write_json_to(&mut report.out).map_err(|error| Failure::new(format!("Error decoding snapshot: {error}")))?;
+    Ok(report)
+}
 
 /// Count and bytes of some records.
 type Row = (String, u64, u64);

@@ -1,5 +1,5 @@
-//! Effective configuration for `/v1/agent/self`, in the format of Consul 1.8 and without secrets. The agent adds the
-//! runtime values: node ID, version and Raft timing.
+//! Effective configuration for `/v1/agent/self`, without secrets. It has the fields of Consul 1.8 and later ones. The
+//! agent adds the runtime values: node ID, version and Raft timing.
 
 mod cipher_suites;
 mod definitions;

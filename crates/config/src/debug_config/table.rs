@@ -38,6 +38,12 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("ACLMasterToken", Hidden),
     ("ACLPolicyTTL", Key("acl.policy_ttl")),
     ("ACLReplicationToken", Hidden),
+    ("ACLResolverSettings.ACLDefaultPolicy", Key("acl.default_policy")),
+    ("ACLResolverSettings.ACLDownPolicy", Key("acl.down_policy")),
+    ("ACLResolverSettings.ACLPolicyTTL", Key("acl.policy_ttl")),
+    ("ACLResolverSettings.ACLRoleTTL", UnlessDefault("acl.role_ttl")),
+    ("ACLResolverSettings.ACLTokenTTL", Key("acl.token_ttl")),
+    ("ACLResolverSettings.ACLsEnabled", Of(|c| c.acl.enabled.into())),
     ("ACLRoleTTL", UnlessDefault("acl.role_ttl")),
     ("ACLToken", Hidden),
     ("ACLTokenReplication", Key("acl.enable_token_replication")),
@@ -58,6 +64,7 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("AutoEncryptDNSSAN", Key("auto_encrypt.dns_san")),
     ("AutoEncryptIPSAN", Key("auto_encrypt.ip_san")),
     ("AutoEncryptTLS", Key("auto_encrypt.tls")),
+    ("AutoReloadConfig", Key("auto_reload_config")),
     ("AutopilotCleanupDeadServers", Key("autopilot.cleanup_dead_servers")),
     ("AutopilotDisableUpgradeMigration", Key("autopilot.disable_upgrade_migration")),
     ("AutopilotLastContactThreshold", Key("autopilot.last_contact_threshold")),
@@ -104,6 +111,7 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("DNSNodeTTL", Key("dns_config.node_ttl")),
     ("DNSOnlyPassing", Key("dns_config.only_passing")),
     ("DNSPort", Of(|c| port(c.ports.dns))),
+    ("DNSRecursorStrategy", Key("dns_config.recursor_strategy")),
     ("DNSRecursorTimeout", Key("dns_config.recursor_timeout")),
     ("DNSRecursors", Key("recursors")),
     ("DNSSOA.Expire", Key("dns_config.soa.expire")),
@@ -115,6 +123,7 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("DNSUseCache", Key("dns_config.use_cache")),
     ("DataDir", Of(|c| c.data_dir.as_ref().map(|dir| dir.display().to_string()).unwrap_or_default().into())),
     ("Datacenter", Of(|c| c.datacenter.as_str().into())),
+    ("DefaultIntentionPolicy", Key("default_intention_policy")),
     ("DefaultQueryTime", Key("default_query_time")),
     ("DevMode", Of(|c| c.dev_mode.into())),
     ("DisableAnonymousSignature", Key("disable_anonymous_signature")),
@@ -140,6 +149,8 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("ExposeMinPort", Key("ports.expose_min_port")),
     ("GRPCAddrs", Of(grpc_addrs)),
     ("GRPCPort", Key("ports.grpc")),
+    ("GRPCTLSAddrs", Of(|c| c.grpc_tls_addrs().iter().map(|address| format!("tcp://{address}")).collect())),
+    ("GRPCTLSPort", Of(|c| port(c.grpc_tls_addrs().first().map(std::net::SocketAddr::port)))),
     ("GossipLANGossipInterval", Key("gossip_lan.gossip_interval")),
     ("GossipLANGossipNodes", Key("gossip_lan.gossip_nodes")),
     ("GossipLANProbeInterval", Key("gossip_lan.probe_interval")),
@@ -155,6 +166,7 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("HTTPAddrs", Of(http_addrs)),
     ("HTTPBlockEndpoints", Key("http_config.block_endpoints")),
     ("HTTPMaxConnsPerClient", Key("limits.http_max_conns_per_client")),
+    ("HTTPMaxHeaderBytes", Key("http_config.max_header_bytes")),
     ("HTTPPort", Of(|c| port(c.ports.http))),
     ("HTTPResponseHeaders", Key("http_config.response_headers")),
     ("HTTPSAddrs", Of(|c| urls("tcp", &c.addresses.https, c.ports.https).into())),
@@ -178,6 +190,7 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("NodeMeta", Key("node_meta")),
     ("NodeName", Of(|c| c.node_name.as_str().into())),
     ("NonVotingServer", Of(|c| c.non_voting_server.into())),
+    ("PeeringEnabled", Of(|c| c.peering.enabled.into())),
     ("PidFile", Key("pid_file")),
     ("PrimaryDatacenter", Of(|c| c.primary_datacenter.as_str().into())),
     ("PrimaryGateways", Key("primary_gateways")),
@@ -194,9 +207,12 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("RaftSnapshotInterval", UnlessDefault("raft_snapshot_interval")),
     ("RaftSnapshotThreshold", UnlessDefault("raft_snapshot_threshold")),
     ("RaftTrailingLogs", UnlessDefault("raft_trailing_logs")),
+    ("ReadReplica", Of(|c| c.non_voting_server.into())),
     ("ReconnectTimeoutLAN", UnlessDefault("reconnect_timeout")),
     ("ReconnectTimeoutWAN", UnlessDefault("reconnect_timeout_wan")),
     ("RejoinAfterLeave", Key("rejoin_after_leave")),
+    ("RequestLimitsReadRate", Key("limits.request_limits.read_rate")),
+    ("RequestLimitsWriteRate", Key("limits.request_limits.write_rate")),
     ("RetryJoinIntervalLAN", Key("retry_interval")),
     ("RetryJoinIntervalWAN", Key("retry_interval_wan")),
     ("RetryJoinLAN", Key("retry_join")),
@@ -225,6 +241,9 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("StartJoinAddrsWAN", Key("start_join_wan")),
     ("SyncCoordinateIntervalMin", Fixed(r#""15s""#)),
     ("SyncCoordinateRateTarget", Fixed("64")),
+    ("TLS.GRPC", Of(|c| tls(&c.tls.grpc, false))),
+    ("TLS.HTTPS", Of(|c| tls(&c.tls.https, false))),
+    ("TLS.InternalRPC", Of(|c| tls(&c.tls.internal_rpc, c.tls.verify_server_hostname))),
     ("TLSCipherSuites", Of(suites)),
     ("TLSMinVersion", Key("tls_min_version")),
     ("TLSPreferServerCipherSuites", Key("tls_prefer_server_cipher_suites")),
@@ -255,6 +274,10 @@ pub(super) static ROWS: &[(&str, From)] = &[
     ("Telemetry.StatsiteAddr", Key("telemetry.statsite_address")),
     ("TranslateWANAddrs", Key("translate_wan_addrs")),
     ("TxnMaxReqLen", Of(|c| c.limits.txn_max_req_len.into())),
+    ("UIConfig.ContentPath", Key("ui_config.content_path")),
+    ("UIConfig.Dir", Key("ui_config.dir")),
+    ("UIConfig.Enabled", Key("ui_config.enabled")),
+    ("UIConfig.MetricsProvider", Key("ui_config.metrics_provider")),
     ("UIContentPath", Key("ui_config.content_path")),
     ("UIDir", Key("ui_config.dir")),
     ("UnixSocketGroup", Key("unix_sockets.group")),
@@ -281,6 +304,20 @@ fn http_addrs(config: &Config) -> Value {
     let sockets = config.addresses.http_sockets.iter().filter(|_| config.ports.http.is_some());
     let sockets = sockets.map(|path| format!("unix://{}", path.display()).into());
     urls("tcp", &config.addresses.http, config.ports.http).into_iter().chain(sockets).collect()
+}
+
+fn tls(protocol: &crate::tls::TlsProtocol, verify_server_hostname: bool) -> Value {
+    let path = |path: &Option<std::path::PathBuf>| path.as_ref().map(|it| it.display().to_string()).unwrap_or_default();
+    json!({
+        "CAFile": path(&protocol.ca_file),
+        "CAPath": path(&protocol.ca_path),
+        "CertFile": path(&protocol.cert_file),
+        "KeyFile": super::HIDDEN,
+        "TLSMinVersion": if protocol.only_tls13 { "TLSv1_3" } else { "TLSv1_2" },
+        "VerifyIncoming": protocol.verify_incoming,
+        "VerifyOutgoing": protocol.verify_outgoing,
+        "VerifyServerHostname": verify_server_hostname,
+    })
 }
 
 fn suites(config: &Config) -> Value {

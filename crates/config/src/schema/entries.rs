@@ -143,7 +143,7 @@ pub fn entry_fields(kind: EntryKind) -> &'static [EntryField] {
 static SERVICE_DEFAULTS: [Field; 17] = [
     always("Protocol", SmallText),
     field("Mode", PROXY_MODE),
-    field("TransparentProxy", Maybe(&TRANSPARENT_PROXY)),
+    always("TransparentProxy", Object(&TRANSPARENT_PROXY)),
     field("MutualTLSMode", MUTUAL_TLS_MODE),
     always("MeshGateway", Object(&MESH_GATEWAY)),
     always("Expose", Object(&EXPOSE)),
@@ -162,12 +162,12 @@ static SERVICE_DEFAULTS: [Field; 17] = [
 
 static PROXY_DEFAULTS: [Field; 11] = [
     field("Mode", PROXY_MODE),
-    field("TransparentProxy", Maybe(&TRANSPARENT_PROXY)),
+    always("TransparentProxy", Object(&TRANSPARENT_PROXY)),
     field("MutualTLSMode", MUTUAL_TLS_MODE),
     always("Config", Free),
     always("MeshGateway", Object(&MESH_GATEWAY)),
     always("Expose", Object(&EXPOSE)),
-    field("AccessLogs", Maybe(&ACCESS_LOGS)),
+    always("AccessLogs", Object(&ACCESS_LOGS)),
     field("EnvoyExtensions", List(&ENVOY_EXTENSION)),
     field("FailoverPolicy", Maybe(&FAILOVER_POLICY)),
     field("PrioritizeByLocality", Maybe(&LOCALITY)),

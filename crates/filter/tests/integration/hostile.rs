@@ -34,14 +34,15 @@ fn regular_expressions_are_limited() {
 #[test]
 fn classes_that_are_slow_to_compile_are_limited() {
     let is_too_large = |text: &str| parse(text).is_err_and(|error| error.to_string().contains("is too large"));
-    let classes = [r"\p{Any}", r"[\x00-\x{10FFFF}]", r"[\S]", r"[[:^alpha:]]", r"[a[^b]]", r"[\W&&\D]"];
+    let classes = [r"\p{Any}", r"[\x00-\x{10FFFF}]", r"[\S]", r"[[:^alpha:]]", r"[a\W]", r"[\W&&\D]"];
     for class in classes {
         for pattern in [format!("(?i){}", class.repeat(100)), format!("(?si:{}){{0}}", class.repeat(100))] {
             assert!(is_too_large(&format!("Node matches `{pattern}`")), "{class}");
             assert!(filter::pattern::compile(&pattern).is_err(), "{class}");
         }
     }
-    assert!(is_too_large(&format!("Node matches `(?i){}\\S{}`", "[a".repeat(100), "]".repeat(100))));
+    // Classes do not nest in Go's syntax, so this is a single one.
+    parse(&format!("Node matches `(?i){}\\S{}`", "[a".repeat(100), "]".repeat(100))).unwrap();
     assert!(is_too_large(&format!("Node matches `({}){{0}}`", r"\w".repeat(5000))));
     for ordinary in [r"(?i)^[\w-]+\.[\p{L}\p{N}]+$", r"^\d{1,3}(\.\d{1,3}){3}$", r"(?i)^web-[^.]+\s\S*", r"^\w{1,12}$"]
     {
@@ -52,8 +53,8 @@ fn classes_that_are_slow_to_compile_are_limited() {
 #[test]
 fn the_regular_expressions_of_a_filter_share_the_limits() {
     let many = |pattern: &str, count: usize| vec![format!("Node matches `{pattern}`"); count].join(" or ");
-    assert!(parse(&many(r"\pL{10}", 1)).is_ok());
-    assert!(matches!(parse(&many(r"\pL{10}", REGEX_COUNT_MAX)), Err(FilterError::Regex { .. })));
+    assert!(parse(&many(r".{200}", 1)).is_ok());
+    assert!(matches!(parse(&many(r".{200}", REGEX_COUNT_MAX)), Err(FilterError::Regex { .. })));
 }
 
 #[test]

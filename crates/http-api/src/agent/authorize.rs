@@ -20,22 +20,25 @@ pub async fn of_registration(call: &Call<'_>, spec: &ServiceSpec) -> Result<Auth
     }
 }
 
-/// Returns the author of a change to a service. With ACLs, an unknown service is an error, as in Consul.
+/// Returns the author of a change to a service, which must exist.
 pub async fn of_service(call: &Call<'_>, id: &ServiceId) -> Result<Author, Failure> {
     let author = author(call).await?;
-    let is_known = call.state.agent.local.with_registry(|registry| registry.services().contains_key(id));
-    if is_known || id.is_empty() || !call.state.acl_resolver.is_enabled() {
-        return Ok(author);
-    }
-    Err(Failure::internal(format!("Unknown service {{{:?} {{}}}}", &**id)))
+    require("service", id, call.state.agent.local.with_registry(|registry| registry.services().contains_key(id)))?;
+    Ok(author)
 }
 
-/// Returns the author of a change to a check. With ACLs, an unknown check is an error, as in Consul.
+/// Returns the author of a change to a check, which must exist.
 pub async fn of_check(call: &Call<'_>, id: &CheckId) -> Result<Author, Failure> {
     let author = author(call).await?;
-    let is_known = call.state.agent.local.with_registry(|registry| registry.checks().contains_key(id));
-    if is_known || id.is_empty() || !call.state.acl_resolver.is_enabled() {
-        return Ok(author);
+    require("check", id, call.state.agent.local.with_registry(|registry| registry.checks().contains_key(id)))?;
+    Ok(author)
+}
+
+/// Refuses an unknown ID. Clients match the status and the text to decide whether they must register again.
+fn require(kind: &str, id: &str, is_known: bool) -> Result<(), Failure> {
+    if is_known || id.is_empty() {
+        return Ok(());
     }
-    Err(Failure::internal(format!("Unknown check {:?}", &**id)))
+    let text = format!("Unknown {kind} ID {id:?}. Ensure that the {kind} ID is passed, not the {kind} name.");
+    Err(Failure::new(http::StatusCode::NOT_FOUND, text))
 }

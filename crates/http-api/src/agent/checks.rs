@@ -5,7 +5,7 @@ use local::StandaloneCheckSpec;
 use model::{CheckId, Json};
 use server::acl::rows::can_read;
 
-use super::body_schemas::{CheckBody, STANDALONE_CHECK, UPDATE, Update};
+use super::body_schemas::{CheckBody, STANDALONE_CHECK, Update};
 use super::{authorize, registered, tail_text};
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
@@ -89,7 +89,7 @@ pub async fn set_check(call: &Call<'_>, status: &'static str) -> Answer {
 /// `PUT /v1/agent/check/update/:id`
 pub async fn update_check(call: &mut Call<'_>) -> Answer {
     call.refuse_namespace()?;
-    let update: Update = call.take_json(&UPDATE).await?;
+    let update: Update = call.json().await?;
     let id = CheckId::from(tail_text(call));
     let author = authorize::of_check(call, &id).await?;
     call.state.agent.local.update_ttl(&id, &update.status, &update.output, &author).await?;

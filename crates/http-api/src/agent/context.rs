@@ -51,4 +51,6 @@ pub struct Identity {
     pub server: bool,
     /// Port that serves the configuration of Envoy proxies; -1 for none.
     pub xds_port: i32,
+    /// The same port with TLS.
+    pub xds_tls_port: i32,
 }

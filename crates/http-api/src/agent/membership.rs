@@ -25,11 +25,13 @@ pub async fn self_view(call: &Call<'_>) -> Answer {
     Reply::json_of(&json!({
         "Config": {
             "Datacenter": identity.datacenter,
+            "PrimaryDatacenter": context.debug_config["PrimaryDatacenter"],
             "NodeName": identity.node_name,
             "NodeID": identity.node_id,
             "Revision": "",
             "Server": identity.server,
             "Version": CONSUL_API_VERSION,
+            "BuildDate": BUILD_DATE,
         },
         "DebugConfig": context.debug_config,
         "Coord": serf::coordinates::own(&context.lan),
@@ -39,7 +41,7 @@ pub async fn self_view(call: &Call<'_>) -> Answer {
         "xDS": {
             "SupportedProxies": { "envoy": xds_server::SUPPORTED_VERSIONS },
             "Port": identity.xds_port,
-            "Ports": { "Plaintext": identity.xds_port, "TLS": -1 },
+            "Ports": { "Plaintext": identity.xds_port, "TLS": identity.xds_tls_port },
         },
     }))
 }

@@ -39,7 +39,7 @@ impl From<LocalError> for Failure {
 pub fn read_definitions(body: &[u8]) {
     let _ = decode::<ServiceSpec>(body, &body_schemas::SERVICE);
     let _ = decode::<body_schemas::CheckBody>(body, &body_schemas::STANDALONE_CHECK);
-    let _ = decode::<body_schemas::Update>(body, &body_schemas::UPDATE);
+    let _ = super::decode::read::<body_schemas::Update>(body);
 }
 
 /// Returns the empty response to a successful change.

@@ -153,3 +153,33 @@ async fn stopping_waits_for_requests_and_then_aborts_them() {
     assert_eq!(events.recv().await, Some("dropped"));
     assert!(TcpStream::connect(running.address).await.is_err(), "nobody listens any more");
 }
+
+#[tokio::test]
+async fn raw_characters_are_escaped_in_targets_and_nowhere_else() {
+    let echo = |uri: Uri, body: String| async move { format!("[{uri} {body}]") };
+    let server = Server::new(Router::new().fallback(echo), ConnectionLimiter::new(1), WAITS, CancellationToken::new());
+    let decoy = "\r\n\r\nGET /\"<> HTTP/1.1\r\n\r\n";
+    let requests = [
+        "\r\nGET /a<b>`#?f=N==\"é\" HTTP/1.1\r\nX: a \"b\"\r\n\r\n".to_owned(),
+        format!("PUT /\" HTTP/1.1\nContent-Length: {}\n\n{decoy}", decoy.len()),
+        format!("PUT /< HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n{decoy}\r\n0\r\n\r\n", decoy.len()),
+        "GET /end HTTP/1.1\r\nConnection: close\r\n\r\n".to_owned(),
+    ];
+    let requests = requests.concat();
+    // The size of the pipe decides where the requests are split.
+    for capacity in [1, 2, 7, 50, 4096] {
+        let (client, stream) = tokio::io::duplex(capacity);
+        let (mut reader, mut writer) = tokio::io::split(client);
+        let mut text = String::new();
+        let (written, read, ()) = tokio::join!(
+            writer.write_all(requests.as_bytes()),
+            reader.read_to_string(&mut text),
+            server.serve_connection(stream, None)
+        );
+        assert!(written.is_ok() && read.is_ok());
+        let first = "[/a%3Cb%3E%60%23?f=N==%22%C3%A9%22 ]".to_owned();
+        for echoed in [first, format!("[/%22 {decoy}]"), format!("[/%3C {decoy}]"), "[/end ]".to_owned()] {
+            assert!(text.contains(&echoed), "{capacity}: {echoed:?} is not in {text:?}");
+        }
+    }
+}

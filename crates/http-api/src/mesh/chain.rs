@@ -1,9 +1,10 @@
 //! `/v1/discovery-chain`.
 
 use model::{Json, ServiceName};
+use serde::Deserialize;
 use server::request::{MeshQuery, Overrides, Query};
 
-use crate::decode::decode_any;
+use crate::decode::{nanos, read};
 use crate::extract::Call;
 use crate::reply::{Answer, Failure};
 
@@ -21,24 +22,29 @@ pub async fn compile(call: &mut Call<'_>) -> Answer {
     Ok(call.mark_uncached(reply))
 }
 
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Body {
+    override_protocol: String,
+    override_connect_timeout: Json,
+    override_mesh_gateway: MeshGateway,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct MeshGateway {
+    mode: String,
+}
+
 fn read_overrides(body: &[u8]) -> Result<Overrides, Failure> {
     let wrong = |error: String| Failure::bad_request(format!("Bad request: Request decoding failed: {error}"));
-    let Json::Object(given) = decode_any(body).map_err(|error| wrong(error.to_string()))? else {
-        let text = "json: cannot unmarshal array into Go value of type map[string]interface {}";
-        return Err(wrong(text.to_owned()));
-    };
-    let field = |name: &str| given.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value);
-    let text = |value: Option<&Json>| value.and_then(Json::as_str).unwrap_or_default().to_owned();
-    let connect_timeout = match field("OverrideConnectTimeout") {
-        Some(Json::String(text)) => model::parse_nanos(text).map_err(|error| {
-            wrong(format!("1 error(s) decoding:\n\n* error decoding 'OverrideConnectTimeout': {error}"))
-        })?,
-        Some(Json::Number(number)) => number.as_i64().unwrap_or_default(),
-        _ => 0,
-    };
-    let mesh_gateway = text(field("OverrideMeshGateway").and_then(|gateway| gateway.get("Mode")));
+    let given: Body = read(body).map_err(|error| wrong(error.to_string()))?;
+    let connect_timeout = nanos(&(&given.override_connect_timeout).into()).map_err(|error| {
+        wrong(format!("1 error(s) decoding:\n\n* error decoding 'OverrideConnectTimeout': {error}"))
+    })?;
+    let mesh_gateway = given.override_mesh_gateway.mode;
     if !matches!(mesh_gateway.as_str(), "" | "none" | "local" | "remote") {
         return Err(Failure::bad_request("Invalid OverrideMeshGateway.Mode parameter"));
     }
-    Ok(Overrides { protocol: text(field("OverrideProtocol")), connect_timeout, mesh_gateway })
+    Ok(Overrides { protocol: given.override_protocol, connect_timeout, mesh_gateway })
 }

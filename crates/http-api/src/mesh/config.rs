@@ -6,7 +6,7 @@ use model::EntryKind;
 use server::request::{MeshQuery, MeshWrite};
 
 use super::send_request;
-use crate::decode::decode_any;
+use crate::decode::read;
 use crate::extract::{Call, parse_u64};
 use crate::reply::{Answer, Failure, Reply};
 
@@ -15,7 +15,7 @@ pub async fn put(call: &mut Call<'_>) -> Answer {
     call.refuse_namespace()?;
     let wrong = |error: String| Failure::bad_request(format!("Bad request: Request decoding failed: {error}"));
     let body = call.take_body().await?;
-    let body = decode_any(&body).map_err(|error| wrong(error.to_string()))?;
+    let body: model::Json = read(&body).map_err(|error| wrong(error.to_string()))?;
     let parsed = ::config::read_entry(&body).map_err(|error| wrong(error.to_string()))?;
     if let Some(refusal) = parsed.refusal() {
         return Err(wrong(refusal));

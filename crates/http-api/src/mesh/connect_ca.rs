@@ -7,7 +7,7 @@ use server::request::{CaChange, MeshQuery, MeshWrite, Query};
 use tokio::time::Instant;
 
 use super::{read_json, send_request};
-use crate::decode::{Shape, Struct, alias, decode, field};
+use crate::decode::{Shape, Struct, decode, field, object};
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
 
@@ -61,20 +61,15 @@ pub async fn configuration(call: &mut Call<'_>) -> Answer {
     reply.ok_or_else(|| Failure::internal(DISABLED))
 }
 
-static CHANGE: Struct = Struct {
-    type_name: "struct { ForceWithoutCrossSigningSnake bool \"json:\\\"force_without_cross_signing\\\"\"; *structs.Alias }",
-    fields: &[
-        field("ClusterID", Shape::TEXT),
-        field("Provider", Shape::TEXT),
-        field("Config", Shape::Map("map[string]interface {}", &Shape::Any)),
-        field("State", Shape::TEXT_MAP),
-        alias("ForceWithoutCrossSigning", &["force_without_cross_signing"], Shape::Bool),
-        field("CreateIndex", Shape::Uint("uint64")),
-        field("ModifyIndex", Shape::Uint("uint64")),
-    ],
-    opaque: false,
-    finish: None,
-};
+static CHANGE: Struct = object(&[
+    field("ClusterID", Shape::Text),
+    field("Provider", Shape::Text),
+    field("Config", Shape::Map(&Shape::Any)),
+    field("State", Shape::TEXT_MAP),
+    field("ForceWithoutCrossSigning", Shape::Bool),
+    field("CreateIndex", Shape::Uint),
+    field("ModifyIndex", Shape::Uint),
+]);
 
 /// Changes the configuration of the certificate authority.
 pub async fn configure(call: &mut Call<'_>) -> Answer {

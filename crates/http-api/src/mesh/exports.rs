@@ -9,7 +9,7 @@ use serde_json::json;
 use server::request::{MeshQuery, MeshWrite};
 
 use super::{read_json, send_request};
-use crate::decode::{Shape, Struct, decode, field};
+use crate::decode::read;
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
 
@@ -25,13 +25,6 @@ pub async fn list(call: &mut Call<'_>, query: MeshQuery) -> Answer {
     Ok(reply.with_read(&meta))
 }
 
-static ASSIGNMENT: Struct = Struct {
-    type_name: "struct { Service string; ManualVIPs []string }",
-    fields: &[field("Service", Shape::TEXT), field("ManualVIPs", Shape::Any)],
-    opaque: false,
-    finish: None,
-};
-
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Assignment {
@@ -45,8 +38,7 @@ struct Assignment {
 pub async fn assign_virtual_ips(call: &mut Call<'_>) -> Answer {
     let body = call.take_body().await?;
     let wrong = |text: String| Failure::bad_request(format!("Bad request: {text}"));
-    let given: Assignment =
-        decode(&body, &ASSIGNMENT).map_err(|error| wrong(format!("Request decode failed: {error}")))?;
+    let given: Assignment = read(&body).map_err(|error| wrong(format!("Request decode failed: {error}")))?;
     let addresses: BTreeSet<String> = given.manual_vips.unwrap_or_default().into_iter().collect();
     if given.service.is_empty() {
         return Err(wrong("Service is required".to_owned()));

@@ -10,41 +10,39 @@ use server::request::{IntentionCheck, MeshQuery, MeshWrite};
 use uuid::Uuid;
 
 use super::{read_json, send_request};
-use crate::decode::{Shape, Struct, decode, decode_strictly, field, is_default_tenancy};
+use crate::decode::{Shape, Struct, decode_strictly, field, is_default_tenancy};
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
 
 const BAD_ID: &str = "failed intention lookup: index error: UUID must be 36 characters";
 
 static INTENTION: Struct = Struct {
-    type_name: "",
     fields: &[
-        field("ID", Shape::TEXT),
-        field("Description", Shape::TEXT),
-        field("SourceNS", Shape::TEXT),
-        field("SourceName", Shape::TEXT),
-        field("DestinationNS", Shape::TEXT),
-        field("DestinationName", Shape::TEXT),
-        field("SourceType", Shape::Text("structs.IntentionSourceType")),
-        field("Action", Shape::Text("structs.IntentionAction")),
+        field("ID", Shape::Text),
+        field("Description", Shape::Text),
+        field("SourceNS", Shape::Text),
+        field("SourceName", Shape::Text),
+        field("DestinationNS", Shape::Text),
+        field("DestinationName", Shape::Text),
+        field("SourceType", Shape::Text),
+        field("Action", Shape::Text),
         field("Permissions", Shape::Any),
         field("JWT", Shape::Any),
         field("DryRun", Shape::Bool),
-        field("SourcePeer", Shape::TEXT),
-        field("SourcePartition", Shape::TEXT),
-        field("SourceSamenessGroup", Shape::TEXT),
-        field("DestinationPartition", Shape::TEXT),
-        field("DefaultAddr", Shape::TEXT),
-        field("DefaultPort", Shape::INT),
+        field("SourcePeer", Shape::Text),
+        field("SourcePartition", Shape::Text),
+        field("SourceSamenessGroup", Shape::Text),
+        field("DestinationPartition", Shape::Text),
+        field("DefaultAddr", Shape::Text),
+        field("DefaultPort", Shape::Int),
         field("Meta", Shape::TEXT_MAP),
-        field("Precedence", Shape::INT),
-        field("CreatedAt", Shape::TEXT),
-        field("UpdatedAt", Shape::TEXT),
+        field("Precedence", Shape::Int),
+        field("CreatedAt", Shape::Text),
+        field("UpdatedAt", Shape::Text),
         field("Hash", Shape::Any),
-        field("CreateIndex", Shape::Uint("uint64")),
-        field("ModifyIndex", Shape::Uint("uint64")),
+        field("CreateIndex", Shape::Uint),
+        field("ModifyIndex", Shape::Uint),
     ],
-    opaque: false,
     finish: Some(|intention| {
         // Ignore the fields that the servers set.
         for created in ["Hash", "CreatedAt", "UpdatedAt", "Precedence", "CreateIndex", "ModifyIndex"] {
@@ -55,13 +53,14 @@ static INTENTION: Struct = Struct {
 
 async fn take(call: &mut Call<'_>) -> Result<Intention, Failure> {
     let body = call.take_body().await?;
-    let wrong = |error| Failure::internal(format!("Failed to decode request body: {error}"));
+    let wrong = |error: lenient::Error| Failure::internal(format!("Failed to decode request body: {error}"));
     let given: Json = decode_strictly(&body, &INTENTION).map_err(wrong)?;
     let is_other = |field: &&str| !is_default_tenancy(given[*field].as_str().unwrap_or_default());
     if let Some(field) = ["SourcePartition", "DestinationPartition"].into_iter().find(is_other) {
         return Err(Failure::bad_request(format!("{field}: partitions are a Consul Enterprise feature; leave it out")));
     }
-    let mut intention: Intention = serde_json::from_value(given).map_err(|error| wrong(error.into()))?;
+    let mut intention: Intention =
+        serde_json::from_value(given).map_err(|error| wrong(serde::de::Error::custom(error)))?;
     if !intention.permissions.is_null() {
         intention.permissions = read_permissions(&intention).map_err(Failure::bad_request)?;
     }
@@ -225,23 +224,14 @@ fn is_allowed(call: &Call<'_>, verdict: Option<&Json>) -> bool {
     default.unwrap_or_else(|| get("Allowed") == Some(&Json::Bool(true)))
 }
 
-static AUTHORIZE: Struct = Struct {
-    type_name: "structs.ConnectAuthorizeRequest",
-    fields: &[
-        field("Target", Shape::TEXT),
-        field("ClientCertURI", Shape::TEXT),
-        field("ClientCertSerial", Shape::TEXT),
-    ],
-    opaque: false,
-    finish: None,
-};
-
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Authorize {
     target: String,
     #[serde(rename = "ClientCertURI")]
     client_cert_uri: String,
+    #[serde(rename = "ClientCertSerial")]
+    _serial: String,
 }
 
 /// Returns whether the owner of a certificate can connect to a local service.
@@ -249,7 +239,7 @@ pub async fn authorize(call: &mut Call<'_>) -> Answer {
     let body = call.take_body().await?;
     let wrong = |text: String| Failure::bad_request(format!("Bad request: {text}"));
     let given: Authorize =
-        decode(&body, &AUTHORIZE).map_err(|error| wrong(format!("Request decode failed: {error}")))?;
+        crate::decode::read(&body).map_err(|error| wrong(format!("Request decode failed: {error}")))?;
     if given.target.is_empty() {
         return Err(wrong("Target service must be specified".to_owned()));
     }

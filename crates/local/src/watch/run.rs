@@ -57,21 +57,25 @@ pub fn plan(definitions: &[Json]) -> Result<Vec<WatchPlan>, String> {
 }
 
 impl Watches {
-    /// Stops the running watches and starts new ones, which use the agent at `address`. Must be called within a Tokio
+    /// Stops the running watches and starts new ones, which use the client that `connect` returns. Must be called within a Tokio
     /// runtime.
     ///
     /// # Errors
-    /// If the agent has no HTTP address.
-    pub fn replace(&self, planned: Vec<WatchPlan>, address: Option<&str>, tls: &Arc<CheckTls>) -> Result<(), String> {
+    /// If there is no client, or a token is invalid.
+    pub fn replace(
+        &self,
+        planned: Vec<WatchPlan>,
+        connect: impl FnOnce() -> Result<Client, String>,
+        tls: &Arc<CheckTls>,
+    ) -> Result<(), String> {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         running.clear();
         if planned.is_empty() {
             return Ok(());
         }
-        let address = address.ok_or("watches need the HTTP interface of the agent; set ports.http")?;
+        let client = connect()?.with_timeout(RESPONSE_TIMEOUT);
         for WatchPlan { watch, handler } in planned {
-            let client = Client::new(address).map_err(|error| error.to_string())?.with_timeout(RESPONSE_TIMEOUT);
-            let client = client.with_token(&Token::new(&watch.token)).map_err(|error| error.to_string())?;
+            let client = client.clone().with_token(&Token::new(&watch.token)).map_err(|error| error.to_string())?;
             let task = tokio::spawn(follow(Follower::new(watch, client), handler, tls.clone()));
             running.push(AbortOnDropHandle::new(task));
         }

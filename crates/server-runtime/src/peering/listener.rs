@@ -59,7 +59,8 @@ struct Shared {
 /// # Errors
 /// Returns an error that names the port if a configured port cannot be bound.
 pub fn bind(config: &mut Arc<Config>) -> Result<Vec<StdListener>> {
-    let bound: io::Result<Vec<StdListener>> = config.peering.addrs.iter().map(StdListener::bind).collect();
+    let addresses = backend::listen::addresses(&config.peering.addrs);
+    let bound: io::Result<Vec<StdListener>> = addresses.into_iter().map(backend::listen::tcp).collect();
     match bound {
         Ok(sockets) => Ok(sockets),
         Err(error) if config.peering.is_port_given => {

@@ -120,3 +120,22 @@ async fn a_running_server_replaces_damaged_files_from_memory() {
     assert_eq!(get(&server.backend, "key", Consistency::Consistent).await.unwrap().as_deref(), Some("value"));
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_compaction_can_be_changed_while_the_server_runs() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = TestServer::start(Uuid::new_v4(), &on_disk(dir.path())).await;
+    server.raft.bootstrap(&[server.as_new()]).await.unwrap();
+    for number in 0..30 {
+        put(&server.backend, &format!("k/{number}"), "").await.unwrap();
+    }
+    let number = |name: &str| server.raft.stats()[name].parse::<u64>().unwrap();
+    let interval = std::time::Duration::from_millis(10);
+    let compaction = raft::compaction::Compaction { threshold: 1, interval, trailing_logs: 1000 };
+    server.raft.set_compaction(compaction);
+    until("a snapshot exists", || number("last_snapshot_index") >= 30).await;
+    assert_eq!(server.raft.first_log_index(), 0);
+    server.raft.set_compaction(raft::compaction::Compaction { trailing_logs: 5, ..compaction });
+    until("five entries are left", || server.raft.first_log_index() + 4 == number("last_snapshot_index")).await;
+    server.stop().await;
+}

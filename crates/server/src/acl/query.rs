@@ -221,10 +221,10 @@ fn visible_method(caller: &Caller, method: &AclAuthMethod) -> AclAuthMethod {
     if !caller.allows(Resource::Acl, "", Level::Write)
         && let Some(config) = method.config.as_object_mut()
     {
-        for secret in ["OIDCClientSecret", "ServiceAccountJWT"] {
-            if let Some(value) = config.get_mut(secret) {
-                *value = Json::String(HIDDEN.to_owned());
-            }
+        let is_secret =
+            |name: &str| ["OIDCClientSecret", "ServiceAccountJWT"].iter().any(|it| lenient::same_name(it, name));
+        for (_, value) in config.iter_mut().filter(|(name, _)| is_secret(name)) {
+            *value = Json::String(HIDDEN.to_owned());
         }
     }
     method

@@ -483,7 +483,12 @@ fn bootstrap(view: &View, secret: &Token, context: &Context<'_>) -> Result<Prepa
         return Ok((None, Subject::Bootstrapped(token.accessor_id.clone())));
     }
     if done_at != 0 && done_at != context.reset_index {
-        let text = format!("Permission denied: ACL bootstrap no longer allowed (reset index: {done_at})");
+        let text = match context.reset_index {
+            0 => format!("Permission denied: ACL bootstrap no longer allowed (reset index: {done_at})"),
+            given => {
+                format!("Permission denied: Invalid bootstrap reset index (specified {given}, reset index: {done_at})")
+            }
+        };
         return Err(RequestError::new(ErrorKind::Denied, text));
     }
     let mut token = management_token(view, "Bootstrap Token (Global Management)", context)?;

@@ -155,6 +155,7 @@ pub fn parse_filter(query: &Query, text: &str) -> Result<Option<Filter>, Request
         Query::NodeServices { .. } => &filter::NODE_SERVICE,
         Query::ServiceHealth { .. } | Query::MeshHealth { .. } => &filter::HEALTH,
         Query::IngressHealth { .. } | Query::AllHealth { .. } => &filter::HEALTH,
+        Query::Mesh(MeshQuery::ConfigEntries { .. }) => &filter::CONFIG_ENTRY,
         Query::Mesh(MeshQuery::Intentions) => &filter::INTENTION,
         Query::Mesh(MeshQuery::ExportedServices) => &filter::EXPORTED_SERVICE,
         Query::Mesh(MeshQuery::ImportedServices) => &filter::IMPORTED_SERVICE,

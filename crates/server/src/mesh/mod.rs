@@ -54,14 +54,8 @@ pub(crate) fn evaluate(
 ) -> Result<Option<Json>, RequestError> {
     match query {
         MeshQuery::ConfigEntry { kind, name } => view.config_entry(*kind, name).map(document).transpose(),
-        MeshQuery::ConfigEntries { kind: Some(kind) } => {
-            documents(view.config_entries_of(*kind).filter(|it| permissions::can_read_entry(caller, it.kind, &it.name)))
-                .map(Some)
-        }
-        MeshQuery::ConfigEntries { kind: None } => {
-            documents(view.config_entries().filter(|it| permissions::can_read_entry(caller, it.kind, &it.name)))
-                .map(Some)
-        }
+        MeshQuery::ConfigEntries { kind: Some(kind) } => entries(view.config_entries_of(*kind), caller, filter),
+        MeshQuery::ConfigEntries { kind: None } => entries(view.config_entries(), caller, filter),
         MeshQuery::Intentions => {
             let all = intentions::sorted(view, filter);
             let seen = all.iter().filter(|it| permissions::can_read_intention(caller, it));
@@ -116,6 +110,19 @@ fn document(value: impl serde::Serialize) -> Result<Json, RequestError> {
 
 fn documents<T: serde::Serialize>(values: impl Iterator<Item = T>) -> Result<Json, RequestError> {
     values.map(document).collect::<Result<Vec<_>, _>>().map(Value::Array)
+}
+
+/// Returns the config entries that the caller can read and that match the filter.
+fn entries<'a>(
+    all: impl Iterator<Item = &'a std::sync::Arc<model::ConfigEntry>>,
+    caller: &Caller,
+    filter: Option<&Filter>,
+) -> Result<Option<Json>, RequestError> {
+    let mut found = documents(all.filter(|it| permissions::can_read_entry(caller, it.kind, &it.name)))?;
+    if let (Some(filter), Some(found)) = (filter, found.as_array_mut()) {
+        found.retain(|value| filter.matches(&filter::JsonRow { value, schema: &filter::CONFIG_ENTRY }));
+    }
+    Ok(Some(found))
 }
 
 fn intention_match(view: &View, side: IntentionSide, names: &[String]) -> Result<Json, RequestError> {

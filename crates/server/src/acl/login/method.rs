@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use filter::{Kind, Schema};
 use jwt::{Algorithm, Expectations, Keys, Mappings, PublicKey, Unverified};
 use model::{AclAuthMethod, Json, Token};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 
 pub(super) static JWT: Schema = Schema(&[("value", Kind::Map(&Kind::Text)), ("list", Kind::Map(&Kind::Texts))]);
@@ -112,6 +112,9 @@ struct JwtConfig {
     scopes: Option<Vec<String>>,
     #[serde(rename = "OIDCACRValues")]
     acr_values: Option<Vec<String>>,
+    /// Accepted for compatibility. It has no effect, because secrets are never logged.
+    #[serde(rename = "VerboseOIDCLogging")]
+    _verbose: IgnoredAny,
 }
 
 const KEY_FIELDS: &[&str] = &["JWTValidationPubKeys", "JWKSURL", "JWKSCACert"];
@@ -127,15 +130,8 @@ const TOKEN_FIELDS: &[&str] = &[
     "NotBeforeLeeway",
     "ClockSkewLeeway",
 ];
-const OIDC_FIELDS: &[&str] = &[
-    "OIDCClientID",
-    "OIDCClientSecret",
-    "AllowedRedirectURIs",
-    "OIDCScopes",
-    "OIDCACRValues",
-    // Accepted for compatibility. It has no effect, because secrets are never logged.
-    "VerboseOIDCLogging",
-];
+const OIDC_FIELDS: &[&str] =
+    &["OIDCClientID", "OIDCClientSecret", "AllowedRedirectURIs", "OIDCScopes", "OIDCACRValues", "VerboseOIDCLogging"];
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -165,12 +161,12 @@ fn decode<T: DeserializeOwned + Default>(config: &Json, known: &[&[&str]]) -> Re
         return Ok(T::default());
     }
     let fields = config.as_object().ok_or_else(|| wrong("it is not an object".to_owned()))?;
-    let is_known = |name: &String| known.iter().any(|names| names.contains(&name.as_str()));
+    let is_known = |name: &String| known.iter().copied().flatten().any(|field| lenient::same_name(field, name));
     let unknown: Vec<&str> = fields.keys().filter(|name| !is_known(name)).map(String::as_str).collect();
     if !unknown.is_empty() {
         return Err(wrong(format!("'' has invalid keys: {}", unknown.join(", "))));
     }
-    T::deserialize(config).map_err(|error| wrong(error.to_string()))
+    lenient::decode(&config.into(), &lenient::refuse).map_err(|error| wrong(error.to_string()))
 }
 
 fn invalid(reason: impl std::fmt::Display) -> String {

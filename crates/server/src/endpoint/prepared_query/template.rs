@@ -3,9 +3,8 @@
 use std::sync::{Arc, LazyLock};
 
 use bounded_cache::BoundedCache;
-use filter::pattern;
+use filter::pattern::{self, Pattern};
 use model::{CheckId, NAME_PREFIX_MATCH, PreparedQuery, TextMap};
-use regex::Regex;
 
 use super::expression::{Scope, WrongText, fill};
 use crate::endpoint::failed;
@@ -13,13 +12,13 @@ use crate::limits::{TEMPLATE_NAME_BYTES_MAX, TEMPLATE_REGEXES_MAX};
 use crate::request::RequestError;
 
 /// Compiled regular expressions by their text. Anybody can execute a template, but only its author pays for compiling.
-static REGEXES: LazyLock<BoundedCache<String, Result<Arc<Regex>, String>>> =
+static REGEXES: LazyLock<BoundedCache<String, Result<Arc<Pattern>, String>>> =
     LazyLock::new(|| BoundedCache::new(TEMPLATE_REGEXES_MAX));
 
 /// Template with its compiled regular expression.
 pub(super) struct Template<'a> {
     query: &'a PreparedQuery,
-    regexp: Option<Arc<Regex>>,
+    regexp: Option<Arc<Pattern>>,
 }
 
 impl<'a> Template<'a> {
@@ -47,10 +46,10 @@ impl<'a> Template<'a> {
         if name.len() > TEMPLATE_NAME_BYTES_MAX {
             return Err(format!("the name is too long for a template: the limit is {TEMPLATE_NAME_BYTES_MAX} bytes"));
         }
-        let groups = self.regexp.as_ref().and_then(|regexp| regexp.captures(name));
+        let groups = self.regexp.as_ref().map(|regexp| regexp.groups(name)).unwrap_or_default();
         let group = |number: i64| {
             let number = usize::try_from(number).ok()?;
-            groups.as_ref()?.get(number).map(|group| group.as_str().to_owned())
+            groups.get(number)?.map(str::to_owned)
         };
         let prefix = self.query.name.as_str();
         let scope = Scope { full: name, prefix, suffix: name.strip_prefix(prefix).unwrap_or(name), group: &group };

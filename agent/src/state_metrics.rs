@@ -1,0 +1,89 @@
+//! Gauges for the state of a server: numbers of objects, expiry of the mesh's authority, and age of the Raft log.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use model::{EntryKind, Key};
+use raft::node::RaftNode;
+use state::View;
+use telemetry::Gauge;
+
+/// Interval for counting, which visits all keys and instances.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// Updates the gauges until the agent stops.
+pub(crate) async fn follow(raft: RaftNode, datacenter: String) {
+    let latest = Arc::new(Mutex::new(Vec::new()));
+    let shown = latest.clone();
+    telemetry::collect(move |gauges| gauges.extend_from_slice(&shown.lock().unwrap_or_else(PoisonError::into_inner)));
+    let mut ages = LogAges::default();
+    loop {
+        let (reader, datacenter) = (raft.reader().clone(), datacenter.clone());
+        let counted = tokio::task::spawn_blocking(move || of_view(&reader.load(), &datacenter)).await;
+        let Ok(mut gauges) = counted else { return };
+        let age = ages.oldest(raft.first_log_index(), raft.reader().load().index(), Instant::now());
+        if raft.leadership().is_local() {
+            gauges.push(Gauge::new("raft.leader.oldestLogAge", age.as_millis() as f64));
+        }
+        *latest.lock().unwrap_or_else(PoisonError::into_inner) = gauges;
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+fn of_view(view: &View, datacenter: &str) -> Vec<Gauge> {
+    let gauge = |name: &str, kind: Option<&str>, value: f64| {
+        let labels = [("datacenter", Some(datacenter)), ("kind", kind)].into_iter();
+        let labels = labels.filter_map(|(label, value)| Some((label, value?.to_owned()))).collect();
+        Gauge { labels, ..Gauge::new(name, value) }
+    };
+    let usage = server::endpoint::autopilot::usage(view);
+    let mut gauges = vec![
+        gauge("state.nodes", None, usage.nodes as f64),
+        gauge("state.services", None, usage.services as f64),
+        gauge("state.service_instances", None, usage.service_instances as f64),
+        gauge("state.billable_service_instances", None, usage.billable_service_instances as f64),
+        gauge("state.kv_entries", None, view.kv_under(&Key::default()).count() as f64),
+    ];
+    for (kind, count) in &usage.connect_service_instances {
+        gauges.push(gauge("state.connect_instances", Some(kind), *count as f64));
+    }
+    for kind in EntryKind::ALL {
+        gauges.push(gauge("state.config_entries", Some(kind.as_str()), view.config_entries_of(kind).count() as f64));
+    }
+    if let Some((ca, root)) = view.mesh_ca().and_then(|ca| Some((ca, &ca.active_root()?.root_cert))) {
+        let signing = if ca.intermediate_cert.is_empty() { root } else { &ca.intermediate_cert };
+        for (name, pem) in [("mesh.active-root-ca.expiry", root), ("mesh.active-signing-ca.expiry", signing)] {
+            gauges.extend(connect_ca::seconds_left(pem, SystemTime::now()).map(|left| gauge(name, None, left as f64)));
+        }
+    }
+    gauges
+}
+
+/// Times at which this process first saw indexes of the log. Entries have no time of their own, so those from before the
+/// start count from the start.
+#[derive(Default)]
+struct LogAges(VecDeque<(u64, Instant)>);
+
+impl LogAges {
+    /// Notes the current bounds of the log, and returns the age of its first entry.
+    fn oldest(&mut self, first: u64, last: u64, now: Instant) -> Duration {
+        if self.0.back().is_none_or(|(index, _)| *index < last) {
+            self.0.push_back((last, now));
+        }
+        self.0.drain(..self.0.partition_point(|(index, _)| *index < first));
+        self.0.front().map_or(Duration::ZERO, |(_, seen)| now - *seen)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_age_is_that_of_the_first_entry_in_the_log() {
+        let (mut ages, start) = (LogAges::default(), Instant::now());
+        let mut at = |seconds, first, last| ages.oldest(first, last, start + Duration::from_secs(seconds)).as_secs();
+        assert_eq!([at(0, 0, 5), at(10, 0, 20), at(20, 0, 20), at(30, 6, 40), at(40, 41, 40)], [0, 10, 20, 20, 0]);
+    }
+}

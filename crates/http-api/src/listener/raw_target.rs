@@ -1,0 +1,161 @@
+//! Escaping of request targets before the HTTP library parses them.
+//!
+//! People type `?filter=Node=="n1"` as it is, and Consul accepts it. The library refuses some of these characters, and
+//! cuts a target at `#`.
+//!
+//! Only the library decides where a request ends: it reports the length of each body through [`BodyLength`]. After a
+//! body without a known length, the rest of the connection is passed on unchanged. So no body is ever modified.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf as _, Bytes};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+const UNKNOWN: u64 = u64::MAX;
+
+/// Length of the body that follows the last request head.
+#[derive(Clone)]
+pub(super) struct BodyLength(Arc<AtomicU64>);
+
+impl BodyLength {
+    /// Reports the length of a request whose head was just parsed.
+    pub(super) fn report(&self, length: Option<u64>) {
+        self.0.store(length.unwrap_or(UNKNOWN), Ordering::Relaxed);
+    }
+
+    fn take(&self) -> Option<u64> {
+        Some(self.0.swap(UNKNOWN, Ordering::Relaxed)).filter(|length| *length != UNKNOWN)
+    }
+}
+
+/// Part of a request that the next byte belongs to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Method,
+    Target,
+    Line,
+    LineStart,
+    /// The head is complete; the library must see it before anything else is read.
+    HeadEnd,
+    /// Body with its remaining length.
+    Body(u64),
+    Unknown,
+}
+
+impl Part {
+    /// Moves over the bytes that can be passed on as they are, and returns their number.
+    fn pass(&mut self, bytes: &[u8]) -> usize {
+        let mut at = 0;
+        while let Some(byte) = bytes.get(at) {
+            let (next, length) = match (*self, byte) {
+                (Self::HeadEnd, _) | (Self::Target, b'"' | b'#' | b'<' | b'>' | b'`' | 0x80..) => break,
+                (Self::Unknown, _) => return bytes.len(),
+                (Self::Body(0), _) => (Self::Method, 0),
+                (Self::Body(left), _) => {
+                    let length = left.min((bytes.len() - at) as u64);
+                    (Self::Body(left - length), length as usize)
+                }
+                (Self::Method, b' ') => (Self::Target, 1),
+                (Self::Target | Self::Line, b'\n') | (Self::LineStart, b'\r') => (Self::LineStart, 1),
+                (Self::LineStart, b'\n') => (Self::HeadEnd, 1),
+                (Self::Target, b' ') | (Self::LineStart, _) => (Self::Line, 1),
+                (same @ (Self::Method | Self::Target | Self::Line), _) => (same, 1),
+            };
+            *self = next;
+            at += length;
+        }
+        at
+    }
+}
+
+/// Connection whose request targets are escaped.
+pub(super) struct Escaping<S> {
+    stream: S,
+    part: Part,
+    body_length: BodyLength,
+    /// Rest of an escape sequence that did not fit into the caller's buffer.
+    escape: Bytes,
+    /// Received bytes that were not passed on yet.
+    held: Bytes,
+}
+
+impl<S> Escaping<S> {
+    /// Wraps a new connection. The server must report each request to the [`BodyLength`].
+    pub(super) fn new(stream: S) -> (Self, BodyLength) {
+        let length = BodyLength(Arc::new(AtomicU64::new(UNKNOWN)));
+        let body_length = length.clone();
+        (Self { stream, part: Part::Method, body_length, escape: Bytes::new(), held: Bytes::new() }, length)
+    }
+
+    /// Returns the connection.
+    pub(super) fn into_inner(self) -> S {
+        self.stream
+    }
+
+    fn pass_held(&mut self, buffer: &mut ReadBuf<'_>) {
+        while buffer.remaining() > 0 {
+            if !self.escape.is_empty() {
+                buffer.put_slice(&self.escape.split_to(self.escape.len().min(buffer.remaining())));
+            } else if self.held.is_empty() || self.part == Part::HeadEnd {
+                break;
+            } else {
+                match self.part.pass(&self.held[..self.held.len().min(buffer.remaining())]) {
+                    0 => self.escape = format!("%{:02X}", self.held.get_u8()).into(),
+                    length => buffer.put_slice(&self.held.split_to(length)),
+                }
+            }
+        }
+        if self.held.is_empty() {
+            // Frees the memory.
+            self.held = Bytes::new();
+        }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if this.part == Part::HeadEnd {
+            this.part = this.body_length.take().map_or(Part::Unknown, Part::Body);
+        }
+        if this.held.is_empty() && this.escape.is_empty() {
+            let start = buffer.filled().len();
+            ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
+            let end = start + this.part.pass(&buffer.filled()[start..]);
+            this.held = Bytes::copy_from_slice(&buffer.filled()[end..]);
+            buffer.set_filled(end);
+        }
+        this.pass_held(buffer);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Escaping<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,84 @@
+//! Decoder on top of `serde` that accepts the spellings which Consul accepts.
+//!
+//! - Names of fields match in any letter case, with or without underscores.
+//! - A single value stands for a list of one, and a list of one object for that object.
+//! - Numbers and booleans may be strings.
+//! - `null` is an absent field, and the zero value elsewhere.
+//!
+//! No field is dropped silently: the caller gets each unknown or repeated one with its path. Errors name the path and
+//! never contain a string of the input, which may be a secret.
+//!
+//! `serde` buffers the input for `flatten`, `untagged` and `tag`, so these rules do not apply below such attributes.
+
+mod decoder;
+mod deserializer;
+mod limits;
+mod node;
+
+use serde::de::DeserializeOwned;
+
+pub use decoder::{Decoder, OnIgnored};
+pub use node::Node;
+
+/// Reason why the input cannot be decoded.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The text is not JSON.
+    #[error("invalid JSON: {0}")]
+    Syntax(String),
+    /// A value does not fit its field.
+    #[error("{path}{}{reason}", if path.is_empty() { "" } else { ": " })]
+    Value {
+        /// Path of the value, such as `Checks[0].Name`; empty for the whole input.
+        path: String,
+        /// Description of the fault.
+        reason: String,
+    },
+    /// A field is unknown or repeated, and the caller refuses such fields.
+    #[error("unknown or repeated field {0:?}")]
+    Ignored(String),
+}
+
+impl serde::de::Error for Error {
+    fn custom<T: std::fmt::Display>(reason: T) -> Self {
+        Self::Value { path: String::new(), reason: reason.to_string() }
+    }
+}
+
+/// Decodes a value. `on_ignored` gets each unknown or repeated field, and may refuse it.
+///
+/// # Errors
+/// Returns the first value that does not fit its field, or the error of `on_ignored`.
+pub fn decode<T: DeserializeOwned>(node: &Node<'_>, on_ignored: &OnIgnored<'_>) -> Result<T, Error> {
+    Decoder::new(node, on_ignored).decode()
+}
+
+/// Refuses an unknown or repeated field. Use it with [`decode`] wherever a lost field could grant access.
+///
+/// # Errors
+/// Always returns [`Error::Ignored`].
+pub fn refuse(field: &Decoder<'_>) -> Result<(), Error> {
+    Err(Error::Ignored(field.path()))
+}
+
+/// Returns whether two names are spellings of the same field.
+#[must_use]
+pub fn same_name(one: &str, other: &str) -> bool {
+    fn letters(name: &str) -> impl Iterator<Item = u8> {
+        name.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
+    }
+    one == other || letters(one).eq(letters(other))
+}
+
+/// Parses a boolean like Consul's flags and parameters: `1`, `t`, `true` and so on.
+#[must_use]
+pub fn parse_bool(text: &str) -> Option<bool> {
+    match text {
+        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
+        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

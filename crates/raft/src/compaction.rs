@@ -1,0 +1,81 @@
+//! Compaction of the log: snapshots, and the removal of the entries that they contain.
+//!
+//! openraft's own policy cannot be changed while it runs, but a reload must be able to keep more entries for a follower
+//! that does not catch up.
+
+use std::time::Duration;
+
+use openraft::LogIdOptionExt as _;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::node::RaftNode;
+use crate::settings::RaftSettings;
+use crate::state_machine::StateMachine;
+use crate::types::TypeConfig;
+
+/// Minimum interval of the checks whether a snapshot is due.
+const INTERVAL_MIN: Duration = Duration::from_millis(5);
+
+/// Settings that can be changed while the server runs; [`RaftSettings`] has their initial values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Compaction {
+    /// Number of entries between two snapshots.
+    pub threshold: u64,
+    /// Interval of the checks whether a snapshot is due.
+    pub interval: Duration,
+    /// Number of entries to keep after a snapshot.
+    pub trailing_logs: u64,
+}
+
+impl RaftNode {
+    /// Changes when snapshots are taken and how many entries are kept.
+    pub fn set_compaction(&self, compaction: Compaction) {
+        self.compaction.send_replace(compaction);
+    }
+
+    /// Returns the index of the oldest entry in the log.
+    #[must_use]
+    pub fn first_log_index(&self) -> u64 {
+        self.metrics().purged.next_index()
+    }
+}
+
+/// Starts the compaction, which runs until Raft stops. Returns the sender for changed settings.
+pub(crate) fn start(
+    raft: openraft::Raft<TypeConfig, StateMachine>,
+    settings: &RaftSettings,
+) -> watch::Sender<Compaction> {
+    let (sender, receiver) = watch::channel(Compaction {
+        threshold: settings.snapshot_threshold,
+        interval: settings.snapshot_interval,
+        trailing_logs: settings.trailing_logs,
+    });
+    tokio::spawn(run(raft, receiver));
+    sender
+}
+
+async fn run(raft: openraft::Raft<TypeConfig, StateMachine>, mut settings: watch::Receiver<Compaction>) -> Option<()> {
+    loop {
+        // The random interval prevents servers that were started together from writing their snapshots at the same
+        // time.
+        let pause = settings.borrow().interval.max(INTERVAL_MIN).mul_f64(rand::random_range(1.0..2.0));
+        if let Ok(changed) = timeout(pause, settings.changed()).await {
+            changed.ok()?;
+        }
+        let Compaction { threshold, trailing_logs, .. } = *settings.borrow();
+        let (covered, applied, first) = {
+            let metrics = raft.metrics();
+            let metrics = metrics.borrow_watched();
+            metrics.running_state.as_ref().ok()?;
+            (metrics.snapshot.index(), metrics.last_applied.index(), metrics.purged.next_index())
+        };
+        if let Some(last) = covered.and_then(|index| index.checked_sub(trailing_logs)).filter(|last| *last >= first) {
+            raft.trigger().purge_log(last).await.ok()?;
+        }
+        if applied.unwrap_or(0).saturating_sub(covered.unwrap_or(0)) >= threshold.max(1) {
+            raft.trigger().snapshot().await.ok()?;
+        }
+    }
+}
