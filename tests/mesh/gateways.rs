@@ -3,10 +3,12 @@
 use std::process::Command;
 
 use serde_json::{Value, json};
+use tests::jwt::Signer;
 use tests::proxies::{RunningEnvoy, RunningProxy, connect, echo_at, http_at, register};
 use tests::{Agent, Program, eventually};
 
-use crate::{GRPC, TIMEOUT, set_entry};
+use crate::settings::{admins, bearer, provider};
+use crate::{GRPC, TIMEOUT, entry, grpc, set_entry};
 
 /// Name of the gateway's service.
 const EDGE: &str = "edge";
@@ -71,6 +73,11 @@ fn an_ingress_gateway_exposes_services_by_host_name() {
     );
     edge.until("http://api.ingress.consul:8080/x", &[], "api /x 200");
     assert_eq!(edge.get("http://other:8080/", &[]), " 404");
+    for (name, value) in [("x-forwarded-proto", "https"), ("x-request-id", "of-the-balancer")] {
+        let url = format!("http://api.ingress.consul:8080/header/{name}");
+        assert_eq!(edge.get(&url, &["--header", &format!("{name}: {value}")]), format!("api {value} 200"));
+    }
+    assert_eq!(edge.get("http://api.ingress.consul:8080/a%2Fb//c", &[]), "api /a%2Fb//c 200");
     assert_eq!(edge.get("http://x:8444/ready", &[]), "LIVE\n 200");
     let roots = edge.agent.get_json("/v1/connect/ca/roots");
     let roots = edge.file(roots["Roots"][0]["RootCert"].as_str().expect("a root"));
@@ -86,23 +93,43 @@ fn an_ingress_gateway_exposes_services_by_host_name() {
 }
 
 #[test]
-fn a_listener_that_needs_sds_is_not_opened() {
-    let sds = json!({"SDS": {"ClusterName": "vault", "CertResource": "shop"}});
-    let listener = |port: u16, tls: &Value, of_service: &Value| json!({"Port": port, "Protocol": "http", "TLS": tls, "Services": [{"Name": "api", "Hosts": ["x"], "TLS": of_service}]});
-    let none = Value::Null;
-    let listeners = [listener(8080, &none, &none), listener(8081, &sds, &none), listener(8082, &none, &sds)];
-    let mut entry = json!({"Kind": "ingress-gateway", "Name": EDGE, "Listeners": listeners});
-    let edge = Edge::start("ingress", std::slice::from_ref(&entry));
-    let is_open = |port| std::net::TcpStream::connect(edge.agent.address().port(port)).is_ok();
-    edge.until("http://x:8080/", &[], "api / 200");
-    assert!(!is_open(8081) && !is_open(8082));
-    assert!(edge.agent.log().contains("Listeners[1].TLS.SDS"), "the write has a warning");
-    entry["TLS"] = sds;
-    set_entry(&edge.agent, &entry);
-    eventually("plain requests end", TIMEOUT, || match edge.get("http://x:8080/", &[]) {
-        found if found.ends_with("200") => Err(found),
-        _ => Ok(()),
+fn listeners_get_certificates_from_another_server() {
+    let (plain, own) =
+        (json!({"Name": "api", "Hosts": ["shop.example.com"]}), json!({"SDS": {"CertResource": "shop"}}));
+    let mut with_own = plain.clone();
+    with_own["TLS"] = own.clone();
+    let listener = |port: u16, tls: &Value, service: &Value| json!({"Port": port, "Protocol": "http", "TLS": tls, "Services": [service]});
+    let server = json!({"SDS": {"ClusterName": "sds", "CertResource": "other"}});
+    let listeners = [
+        listener(8080, &Value::Null, &plain),
+        listener(8081, &json!({"SDS": {"ClusterName": "sds", "CertResource": "shop"}}), &plain),
+        listener(8082, &server, &with_own),
+        listener(8083, &own, &plain),
+    ];
+    let certificate = rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).expect("a certificate");
+    let pair = json!({
+        "certificate_chain": {"inline_string": certificate.cert.pem()},
+        "private_key": {"inline_string": certificate.signing_key.serialize_pem()},
     });
+    let secret = xds::Resource::new(xds::Kind::Secret, "shop", &json!({"name": "shop", "tls_certificate": pair}));
+    let kind = xds::Kind::Secret.type_url().into_bytes();
+    let any = [grpc::field(1, &kind), grpc::field(2, &secret.expect("a secret").bytes)].concat();
+    let address = tests::LoopbackAddress::free();
+    grpc::serve(address.port(5000), [grpc::field(1, b"1"), grpc::field(2, &any), grpc::field(4, &kind)].concat());
+    let endpoint =
+        json!({"endpoint": {"address": {"socket_address": {"address": address.to_string(), "port_value": 5000}}}});
+    let assignment = json!({"cluster_name": "sds", "endpoints": [{"lb_endpoints": [endpoint]}]});
+    let cluster = json!({"name": "sds", "http2_protocol_options": {}, "load_assignment": assignment});
+    let defaults = json!({"Config": {"envoy_extra_static_clusters_json": cluster.to_string()}});
+    let entries =
+        [entry("proxy-defaults", "global", defaults), entry("ingress-gateway", EDGE, json!({"Listeners": listeners}))];
+    let edge = Edge::start("ingress", &entries);
+    let trusted = edge.file(&certificate.cert.pem());
+    edge.until("http://shop.example.com:8080/", &[], "api / 200");
+    for port in [8081, 8082] {
+        edge.until(&format!("https://shop.example.com:{port}/"), &["--cacert", &trusted], "api / 200");
+    }
+    std::net::TcpStream::connect(edge.agent.address().port(8083)).expect_err("its SDS has no cluster");
 }
 
 #[test]
@@ -126,10 +153,12 @@ fn a_gateway_to_a_service_of_a_peer_serves_the_others() {
 fn an_api_gateway_follows_its_routes() {
     let certificate = rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).expect("a certificate");
     let path = |way: &str, path: &str| json!([{"Path": {"Match": way, "Value": path}}]);
-    let api = json!([{"Name": "api"}]);
+    let (api, signer) = (json!([{"Name": "api"}]), Signer::new());
+    let rewriting = |path: &str| json!({"Name": "api", "Filters": {"URLRewrite": {"Path": path}}});
     let edge = Edge::start(
         "api",
         &[
+            provider("login", &signer),
             json!({
                 "Kind": "inline-certificate", "Name": "shop", "Certificate": certificate.cert.pem(),
                 "PrivateKey": certificate.signing_key.serialize_pem(),
@@ -141,16 +170,26 @@ fn an_api_gateway_follows_its_routes() {
             ]}),
             json!({"Kind": "http-route", "Name": "shop", "Parents": [{"Kind": "api-gateway", "Name": EDGE}], "Rules": [
                 {"Matches": path("prefix", "/api"), "Filters": {"URLRewrite": {"Path": "/"}}, "Services": api},
-                {"Matches": path("exact", "/api/private"), "Filters": {"JWT": {"Providers": [{"Name": "login"}]}},
-                 "Services": api},
+                {"Matches": path("exact", "/api/private"), "Filters": {"JWT": admins("login")}, "Services": api},
+                {"Matches": path("exact", "/checked"), "Filters": {"ExtAuthz": {"Enabled": true}}, "Services": api},
+                {"Matches": path("exact", "/split"), "Services": [rewriting("/one"), rewriting("/two")]},
             ]}),
         ],
     );
     edge.until("http://x:8080/api/x", &[], "api /x 200");
     assert_eq!(edge.get("http://x:8080/api", &[]), "api / 200");
     assert_eq!(edge.get("http://x:8080/apis", &[]), " 404");
-    let refused = edge.get("http://x:8080/api/private", &[]);
-    assert_eq!(refused, "this route needs JWT authentication, which is not supported 501");
+    assert!(edge.get("http://x:8080/checked", &[]).ends_with("which is not supported 501"));
+    let with_role = |role: &str| {
+        let header = format!("authorization: {}", bearer("login", &signer, &role.into()));
+        edge.get("http://x:8080/api/private", &["--header", &header])
+    };
+    assert_eq!([with_role("admin"), with_role("user")], ["api /api/private 200", "RBAC: access denied 403"]);
+    for path in ["/api//private", "/api/private;x", "/api/x%2f..%2fprivate", "/api/..%2fother"] {
+        assert_eq!(edge.get(&format!("http://x:8080{path}"), &[]), "the path is ambiguous 400", "{path}");
+    }
+    edge.until("http://x:8080/split", &[], "api /one 200");
+    edge.until("http://x:8080/split", &[], "api /two 200");
     let certificate = edge.file(&certificate.cert.pem());
     edge.until("https://shop.example.com:8443/api/x", &["--cacert", &certificate], "api /x 200");
 }

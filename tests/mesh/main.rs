@@ -3,10 +3,16 @@
 //! `cargo xtask test mesh` fetches Envoy and names it in `CONCORD_ENVOY`.
 
 mod gateways;
+mod grpc;
 mod hostile;
 mod intentions;
+mod nomad;
 mod protections;
+mod settings;
+mod traffic;
+mod transparent;
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -49,16 +55,11 @@ impl Mesh {
 
     /// Calls `api` as `web`. Returns status and body.
     fn call(&self, path: &str) -> Result<String, String> {
-        let response = http::request(self.agent.address().port(9001), "GET", path, &[], b"")?;
-        let text = response.text();
-        Ok(if response.status == 200 { format!("200 {text}") } else { response.status.to_string() })
+        response(self.agent.address().port(9001), path, &[])
     }
 
     fn until(&self, path: &str, wanted: &str) {
-        eventually(&format!("{path} answers {wanted}"), TIMEOUT, || match self.call(path)? {
-            found if found == wanted => Ok(()),
-            found => Err(found),
-        });
+        until_response(self.agent.address().port(9001), path, &[], wanted);
     }
 
     /// Returns the parts of its configuration that the proxy of `api` has rejected.
@@ -76,6 +77,24 @@ impl Mesh {
             }
         }
     }
+}
+
+/// Returns the status of the response to a request, and its body if the status is 200.
+fn response(address: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Result<String, String> {
+    let response = http::request(address, "GET", path, headers, b"")?;
+    Ok(if response.status == 200 { format!("200 {}", response.text()) } else { response.status.to_string() })
+}
+
+fn until_response(address: SocketAddr, path: &str, headers: &[(&str, &str)], wanted: &str) {
+    eventually(&format!("{address}{path} answers {wanted}"), TIMEOUT, || match response(address, path, headers)? {
+        found if found == wanted => Ok(()),
+        found => Err(found),
+    });
+}
+
+fn entry(kind: &str, name: &str, mut fields: serde_json::Value) -> serde_json::Value {
+    (fields["Kind"], fields["Name"]) = (kind.into(), name.into());
+    fields
 }
 
 fn both(agent: &Agent, dir: &Path) -> (RunningEnvoy, RunningEnvoy) {

@@ -92,28 +92,50 @@ impl RunningProxy {
     }
 }
 
-/// Runs an HTTP server that responds with a name and the path, until the test ends.
+/// Runs an HTTP server that responds with a name and the path, until the test ends. `/header/NAME` has the value of that
+/// header instead of the path, `/status/CODE` has that status, and `/never` gets no response.
 ///
 /// # Panics
 /// Panics when the address is in use.
 pub fn http_at(address: SocketAddr, name: &'static str) {
-    let listener = TcpListener::bind(address).unwrap_or_else(|error| panic!("cannot listen on {address}: {error}"));
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            std::thread::spawn(move || answer_http(&stream, name));
-        }
-    });
+    serve_http(address, move |shown| format!("{name} {shown}"));
 }
 
-fn answer_http(mut stream: &TcpStream, name: &str) {
+/// Like [`http_at`], on a free port of `localhost`, which it returns.
+#[must_use]
+pub fn http_on_localhost(name: &'static str) -> u16 {
+    serve_http(([127, 0, 0, 1], 0).into(), move |shown| format!("{name} {shown}"))
+}
+
+/// Like [`http_at`], with the same body for all paths.
+pub fn text_at(address: SocketAddr, text: String) {
+    serve_http(address, move |_| text.clone());
+}
+
+fn serve_http(address: SocketAddr, body: impl Fn(&str) -> String + Clone + Send + 'static) -> u16 {
+    let listener = TcpListener::bind(address).unwrap_or_else(|error| panic!("cannot listen on {address}: {error}"));
+    let port = listener.local_addr().expect("a bound socket").port();
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let body = body.clone();
+            std::thread::spawn(move || answer_http(&stream, &body));
+        }
+    });
+    port
+}
+
+fn answer_http(mut stream: &TcpStream, body: &dyn Fn(&str) -> String) {
     let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
     while let Some(line) = lines.next() {
-        let path = line.split_whitespace().nth(1).unwrap_or_default().to_owned();
-        // The rest of the head; requests of the tests have no body.
-        lines.by_ref().take_while(|line| !line.is_empty()).for_each(drop);
-        let body = format!("{name} {path}");
-        let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        if stream.write_all(response.as_bytes()).is_err() {
+        let path = line.split_whitespace().nth(1).unwrap_or_default();
+        // Requests of the tests have no body.
+        let head: Vec<String> = lines.by_ref().take_while(|line| !line.is_empty()).collect();
+        let header =
+            |name: &str| head.iter().find_map(|line| line.strip_prefix(&format!("{name}: "))).unwrap_or_default();
+        let body = body(path.strip_prefix("/header/").map_or(path, header));
+        let status = path.strip_prefix("/status/").unwrap_or("200");
+        let response = format!("HTTP/1.1 {status} OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        if path != "/never" && stream.write_all(response.as_bytes()).is_err() {
             return;
         }
     }

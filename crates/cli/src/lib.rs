@@ -104,6 +104,7 @@ pub static COMMANDS: &[Command] = &[
     mesh::envoy::COMMAND,
     mesh::node_proxy::COMMAND,
     mesh::proxy::COMMAND,
+    mesh::redirect_traffic::COMMAND,
     mesh::expose::COMMAND,
     mesh::config::COMMAND,
     mesh::config::DELETE,

@@ -40,7 +40,7 @@ pub fn merge_central_config(proxy: &Json, service: Option<&Fields>, global: Opti
         config.sort_keys();
         proxy.insert("Config".to_owned(), Json::Object(config));
     }
-    for field in ["MeshGateway", "Expose", "AccessLogs", "RateLimits"] {
+    for field in ["MeshGateway", "Expose", "AccessLogs", "RateLimits", "TransparentProxy", "MutualTLSMode"] {
         let set = |fields: &Fields| fields.get(field).filter(|value| !is_empty(value)).cloned();
         let found = set(&proxy).or_else(|| set(service?)).or_else(|| set(global?));
         proxy.extend(found.map(|found| (field.to_owned(), found)));
@@ -72,7 +72,10 @@ fn merge_upstream(upstream: &mut Json, defaults: &Json) {
     for fields in defaults.get("Defaults").into_iter().chain(own).filter_map(Json::as_object) {
         config.extend(renamed(fields, &OUTBOUND));
     }
-    config.extend(object(upstream, "Config"));
+    let own = object(upstream, "Config");
+    // The upstream may spell a name in another way.
+    config.retain(|name, _| crate::protection::setting(upstream.get("Config").unwrap_or(&Json::Null), name).is_null());
+    config.extend(own);
     if !config.is_empty() {
         upstream.insert("Config".to_owned(), Json::Object(config));
     }

@@ -3,11 +3,14 @@
 //! Each is enforced, or else refused when it is written. Entries that were restored or replicated have not passed that check,
 //! so proxies also deny the traffic that such a setting concerns.
 
+pub mod authorization;
 mod entry;
 mod extension;
+mod opaque;
 
 pub use entry::{entry_refusal, entry_warning};
 pub use extension::{Direction, Extension, ExtensionKind};
+pub use opaque::{decode, decode_valid};
 
 use crate::{Json, merge_central_config, same_name};
 
@@ -26,7 +29,7 @@ pub fn setting(config: &Json, name: &str) -> Json {
 
 fn spellings<'c>(config: &'c Json, name: &str) -> impl Iterator<Item = &'c Json> {
     let name = plain(name);
-    config.as_object().into_iter().flatten().filter(move |(key, _)| plain(key) == name).map(|(_, value)| value)
+    opaque::pairs(config).filter(move |(key, _)| plain(key) == name).map(|(_, value)| value)
 }
 
 /// Removes underscores and case. Like Consul, it takes the long s and the Kelvin sign for the letters that they fold to.
@@ -70,19 +73,30 @@ fn refusal(field: &str) -> String {
 /// Returns the error for the settings of a proxy (`Proxy` of a registration) if no proxy can enforce them.
 #[must_use]
 pub fn proxy_refusal(settings: &Json) -> Option<String> {
-    unsupported(settings).map(|field| refusal(&format!("Proxy.{field}")))
+    unsupported(settings).map(|error| format!("Proxy.{error}"))
 }
 
-/// Returns the first field that no proxy can enforce, of a registration's `Proxy` or of an entry with defaults for it.
+/// Returns the error for a listener or cluster in Envoy's JSON that is not one.
+fn invalid_override(config: &Json, names: &[&str]) -> Option<String> {
+    let is_valid = |value: &Json| {
+        let resource = value.as_str().and_then(|text| serde_json::from_str::<Json>(text).ok());
+        !is_set(value) || resource.is_some_and(|resource| resource["name"].is_string())
+    };
+    let name = names.iter().find(|name| !spellings(config, name).all(is_valid))?;
+    Some(format!("{name} is invalid; it must be a text with a JSON object that has a name"))
+}
+
+/// Returns the error for the first field that no proxy can enforce, of a registration's `Proxy` or of an entry with
+/// defaults for it.
 fn unsupported(settings: &Json) -> Option<String> {
-    let own = first_set(&settings["Config"], &[INBOUND_OVERRIDES, UPSTREAM_OVERRIDES].concat());
-    let of_upstream = |upstream: &Json| first_set(&upstream["Config"], &UPSTREAM_OVERRIDES);
+    let misplaced = first_set(&settings["Config"], &UPSTREAM_OVERRIDES).map(|key| refusal(&key));
+    let own = misplaced.or_else(|| invalid_override(&settings["Config"], &INBOUND_OVERRIDES));
+    let of_upstream = |upstream: &Json| invalid_override(&upstream["Config"], &UPSTREAM_OVERRIDES);
     let of_upstreams = list(&settings["Upstreams"]).iter().find_map(of_upstream);
     let extension = Extension::all(settings).find(|extension| extension.kind == ExtensionKind::Unsupported);
-    own.map(|key| format!("Config.{key}"))
-        .or(of_upstreams.map(|key| format!("Upstreams.Config.{key}")))
-        .or(extension.map(|extension| extension.field()))
-        .or(is_set(&settings["RateLimits"]).then(|| "RateLimits".to_owned()))
+    own.map(|error| format!("Config.{error}"))
+        .or(of_upstreams.map(|error| format!("Upstreams.Config.{error}")))
+        .or(extension.map(|extension| refusal(&extension.field())))
 }
 
 /// A program that proxies traffic.
@@ -120,11 +134,12 @@ impl Enforcer<'_> {
         let limits_headers = limit(config, "max_request_headers_kb").is_some_and(|limit| limit < HEADERS_KB_DEFAULT);
         let misses_requests = is_http && self.program == Program::BuiltIn;
         let others = [
-            (is_set(&self.settings["RateLimits"]), "RateLimits"),
+            (is_set(&self.settings["RateLimits"]) && (misses_requests || !is_http), "RateLimits"),
             (misses_requests && limits_headers, "MaxRequestHeadersKB"),
             (misses_requests && self.restricts_requests(), "HTTP of the mesh entry"),
         ];
         first_set(config, &INBOUND_OVERRIDES)
+            .filter(|_| !self.is_envoy_sidecar())
             .or_else(|| self.lost_extension(Direction::Inbound, is_http))
             .or_else(|| others.into_iter().find(|(applies, _)| *applies).map(|(_, field)| field.to_owned()))
     }
@@ -133,8 +148,13 @@ impl Enforcer<'_> {
     #[must_use]
     pub fn blocks_upstream(&self, config: &Json, is_http: bool) -> Option<String> {
         first_set(config, &UPSTREAM_OVERRIDES)
+            .filter(|_| !self.is_envoy_sidecar())
             .or_else(|| first_set(&self.settings["Config"], &UPSTREAM_OVERRIDES))
             .or_else(|| self.lost_extension(Direction::Outbound, is_http))
+    }
+
+    fn is_envoy_sidecar(&self) -> bool {
+        self.program == Program::Envoy && self.kind == crate::CONNECT_PROXY
     }
 
     /// Returns whether the `mesh` entry removes headers from requests or rejects requests.
@@ -154,6 +174,10 @@ impl Enforcer<'_> {
         let is_lost = |extension: &Extension| match (extension.kind, is_http) {
             (ExtensionKind::Unsupported, _) => true,
             (ExtensionKind::Dispensable, _) => false,
+            (ExtensionKind::HttpAuthorization, false) => true,
+            (ExtensionKind::HttpAuthorization | ExtensionKind::GrpcAuthorization, _) => {
+                self.program == Program::BuiltIn
+            }
             (ExtensionKind::Lua | ExtensionKind::RateLimit, true) => self.program == Program::BuiltIn,
             // They filter requests, and this protocol has none.
             (ExtensionKind::Lua | ExtensionKind::RateLimit, false) => extension.is_required,
@@ -181,10 +205,16 @@ mod tests {
     fn what_a_proxy_cannot_enforce_blocks_its_traffic() {
         let extension = |name: &str, is_required: bool, arguments: Json| json!({"EnvoyExtensions": [{"Name": name, "Required": is_required, "Arguments": arguments}]});
         let lua = json!({"Listener": "inbound", "Script": "x"});
+        let authorization = |way: &str| json!({"Config": [{way: {"Target": {"URI": "localhost:9191"}}}]});
         // Envoy with HTTP and with TCP, then the built-in proxy with both.
         for (settings, expected) in [
-            (json!({"Config": {"envoy_public_listener_json": "", "EnvoyPublicListenerJSON": "{}"}}), [true; 4]),
-            (json!({"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 1}}}), [true; 4]),
+            (
+                json!({"Config": {"envoy_public_listener_json": "", "EnvoyPublicListenerJSON": "{}"}}),
+                [false, false, true, true],
+            ),
+            (json!({"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 1}}}), [false, true, true, true]),
+            (extension("builtin/ext-authz", false, authorization("GrpcService")), [false, false, true, true]),
+            (extension("builtin/ext-authz", false, authorization("HttpService")), [false, true, true, true]),
             (json!({"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 0, "Routes": null}}}), [false; 4]),
             (json!({"Config": {"max_request_headers_kb": "8"}}), [false, false, true, false]),
             (extension("builtin/ext-authz", false, Json::Null), [true; 4]),

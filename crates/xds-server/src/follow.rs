@@ -7,10 +7,10 @@ use std::time::Duration;
 use backend::cache::{CachedBody, Key};
 use backend::retry;
 use bytes::Bytes;
-use model::{EntryKind, IntentionSide, Json, Token};
+use model::{EntryKind, IntentionSide, Token};
 use server::request::{
-    Action, Body, ExecuteQuery, Form, MeshQuery, Overrides, Query, QuerySource, ReadOptions, Request, RequestError,
-    Response,
+    Action, Answer, Body, Cluster, ExecuteQuery, Form, MeshQuery, Overrides, Query, QuerySource, ReadOptions, Request,
+    RequestError, Response,
 };
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -208,7 +208,10 @@ impl InputQuery {
         let (shared, deadline) = (&self.shared, Instant::now() + WAIT);
         let Some((datacenter, query, filter)) = self.query() else {
             return match &self.source.key {
-                InputKey::PreparedQuery { name } => self.execute(name, index).await,
+                InputKey::PreparedQuery { name, datacenter } => {
+                    self.poll(datacenter, self.execution(name), index).await
+                }
+                InputKey::Datacenters => self.poll("", Action::Cluster(Cluster::Datacenters), index).await,
                 key => {
                     let subject = match key {
                         InputKey::Leaf { host_names } => (&*self.source.service, host_names.as_slice()),
@@ -239,26 +242,38 @@ impl InputQuery {
         let entry = |kind, name: &str| MeshQuery::ConfigEntry { kind, name: name.to_owned() };
         let own = |query| Some((String::new(), Query::Mesh(query), String::new()));
         match &self.source.key {
-            InputKey::Leaf { .. } | InputKey::LeafOf { .. } | InputKey::PreparedQuery { .. } => None,
+            InputKey::Leaf { .. }
+            | InputKey::LeafOf { .. }
+            | InputKey::PreparedQuery { .. }
+            | InputKey::Datacenters => None,
             InputKey::Roots => own(MeshQuery::CaRoots),
             InputKey::ServiceDefaults => own(entry(EntryKind::ServiceDefaults, &self.source.service)),
             InputKey::ProxyDefaults => own(entry(EntryKind::ProxyDefaults, "global")),
             InputKey::Intentions => own(intentions_of(&self.source.service)),
             InputKey::IntentionsOf { service } => own(intentions_of(service)),
-            InputKey::InstancesOutside { service } => {
+            InputKey::IntentionsFrom => {
+                let names = vec![model::qualified_name(&self.source.service)];
+                own(MeshQuery::IntentionMatch { side: IntentionSide::Source, names })
+            }
+            InputKey::ServiceNames => {
+                Some((String::new(), Query::Services { meta: Default::default() }, r#"ServiceKind == """#.to_owned()))
+            }
+            InputKey::Addresses { service } => Some((String::new(), mesh_health(service), String::new())),
+            InputKey::InstancesOutside { service, datacenter, filter } => {
                 let (service, tags) = (service.as_str().into(), Vec::new());
                 let (near, meta) = (Default::default(), Default::default());
-                Some((String::new(), Query::ServiceHealth { service, tags, passing: false, near, meta }, String::new()))
+                Some((
+                    datacenter.clone(),
+                    Query::ServiceHealth { service, tags, passing: false, near, meta },
+                    filter.clone(),
+                ))
             }
             InputKey::ConfigEntry { kind, name } => own(entry(*kind, name)),
             InputKey::ConfigEntries { kind } => own(MeshQuery::ConfigEntries { kind: Some(*kind) }),
             InputKey::GatewayServices => own(MeshQuery::GatewayServices { gateway: (&*self.source.service).into() }),
             InputKey::Chain(chain) => own(chain_query(chain)),
             InputKey::Instances { service, datacenter, filter } => {
-                let service = service.as_str().into();
-                let query =
-                    Query::MeshHealth { service, passing: false, near: Default::default(), meta: Default::default() };
-                Some((datacenter.clone(), query, filter.clone()))
+                Some((datacenter.clone(), mesh_health(service), filter.clone()))
             }
             InputKey::Gateways { datacenter } => {
                 let query = Query::AllHealth { tags: Vec::new(), passing: false, meta: Default::default() };
@@ -267,16 +282,30 @@ impl InputQuery {
         }
     }
 
-    /// Executes a prepared query now, or after an interval if it has been executed before.
-    async fn execute(&self, name: &str, query_cache: u64) -> Result<(Bytes, u64), RequestError> {
-        if query_cache > 0 {
-            sleep(QUERY_INTERVAL).await;
-        }
+    /// Returns the execution of a prepared query. Servers only fail over if the result has the form of rows.
+    fn execution(&self, name: &str) -> Action {
         let query_source = QuerySource { agent: self.shared.acl_resolver.node().clone(), ..QuerySource::default() };
         let query =
             ExecuteQuery { id_or_name: name.to_owned(), connect: true, query_source, ..ExecuteQuery::default() };
-        let (result, _) = self.send_request(String::new(), ReadOptions::default(), Query::ExecuteQuery(query)).await?;
-        Ok((sorted(result), query_cache + 1))
+        Action::Read(ReadOptions { form: Form::Rows, ..ReadOptions::default() }, Query::ExecuteQuery(query))
+    }
+
+    /// Sends a request that cannot block: now, or after an interval if it has been sent before. Sorts the result, whose
+    /// order would otherwise count as a change.
+    async fn poll(&self, datacenter: &str, action: Action, count: u64) -> Result<(Bytes, u64), RequestError> {
+        if count > 0 {
+            sleep(QUERY_INTERVAL).await;
+        }
+        let request = Request { datacenter: datacenter.to_owned(), token: self.source.token.clone(), action };
+        let document = match self.shared.backend.call(request).await? {
+            Response::Read(_, Body::Rows(Answer::Execution(mut found))) => {
+                found.nodes.sort_by_cached_key(|row| (row.node.node.to_string(), row.service.id.to_string()));
+                serde_json::to_vec(&found)
+            }
+            Response::Names(names) => serde_json::to_vec(&BTreeSet::from_iter(names)),
+            _ => return Err(unexpected()),
+        };
+        Ok((document.map_err(|_| unexpected())?.into(), count + 1))
     }
 
     async fn send_request(
@@ -289,18 +318,17 @@ impl InputQuery {
         let request = Request { datacenter, token: self.source.token.clone(), action };
         match self.shared.backend.call(request).await? {
             Response::Read(meta, Body::Json { json, .. }) => Ok((json, meta.index)),
-            _ => Err(RequestError::new(server::request::ErrorKind::Failed, "unexpected response from the server")),
+            _ => Err(unexpected()),
         }
     }
 }
 
-/// Sorts the instances of a prepared query, whose random order would otherwise count as a change.
-fn sorted(result: Bytes) -> Bytes {
-    let Ok(mut json) = serde_json::from_slice::<Json>(&result) else { return result };
-    if let Some(nodes) = json.get_mut("Nodes").and_then(Json::as_array_mut) {
-        nodes.sort_by_cached_key(Json::to_string);
-    }
-    json.to_string().into()
+fn unexpected() -> RequestError {
+    RequestError::new(server::request::ErrorKind::Failed, "unexpected response from the server")
+}
+
+fn mesh_health(service: &str) -> Query {
+    Query::MeshHealth { service: service.into(), passing: false, near: Default::default(), meta: Default::default() }
 }
 
 fn intentions_of(service: &str) -> MeshQuery {

@@ -34,8 +34,8 @@ pub use status::Proxies;
 pub const SUPPORTED_VERSIONS: [&str; 1] = [model::ENVOY_VERSION];
 
 /// Kinds of services that Envoy can be.
-const ENVOY_KINDS: [&str; 4] =
-    [model::CONNECT_PROXY, model::INGRESS_GATEWAY, model::API_GATEWAY, model::TERMINATING_GATEWAY];
+const ENVOY_KINDS: [&str; 5] =
+    [model::CONNECT_PROXY, model::MESH_GATEWAY, model::INGRESS_GATEWAY, model::API_GATEWAY, model::TERMINATING_GATEWAY];
 
 /// Parts of the agent that the streams of all proxies share.
 pub struct Shared {
@@ -88,7 +88,7 @@ impl Shared {
     /// Returns the proxy of a registration.
     fn proxy(&self, service: Arc<NodeService>, exposed_checks: Vec<ExposedPath>) -> Result<Proxy, Status> {
         if !ENVOY_KINDS.contains(&service.kind.as_str()) {
-            let text = format!("service {:?} is neither a sidecar proxy nor a gateway that needs Envoy", &*service.id);
+            let text = format!("service {:?} is neither a sidecar proxy nor a gateway", &*service.id);
             return Err(Status::new(Code::Unimplemented, text));
         }
         let (datacenter, dns_domain) = (self.datacenter.clone(), self.dns_domain.clone());

@@ -34,6 +34,8 @@ struct Stream {
     is_complete: bool,
     /// Traffic that is denied because of a setting, as far as it was logged.
     blocked: Vec<(String, String)>,
+    /// Settings without effect, as far as they were logged.
+    ignored: Vec<String>,
 }
 
 async fn run(
@@ -86,7 +88,17 @@ impl Stream {
     fn new(shared: Arc<Shared>, token: Token, proxy: Proxy) -> Self {
         let followers = Followers::new(Arc::clone(&shared), &proxy.identity(), token.clone());
         let (inputs, session) = (Inputs::default(), Session::default());
-        Self { shared, token, proxy, inputs, session, followers, is_complete: false, blocked: Vec::new() }
+        Self {
+            shared,
+            token,
+            proxy,
+            inputs,
+            session,
+            followers,
+            is_complete: false,
+            blocked: Vec::new(),
+            ignored: Vec::new(),
+        }
     }
 
     /// Checks that the token may represent the service.
@@ -151,7 +163,11 @@ impl Stream {
         for (traffic, setting) in blocked.iter().filter(|blocked| !self.blocked.contains(blocked)) {
             tracing::error!(target: "agent::xds", %proxy, traffic, setting, "a proxy denies traffic because it cannot enforce a setting; remove the setting");
         }
-        self.blocked = blocked;
+        let ignored = snapshot.ignored();
+        for setting in ignored.iter().filter(|setting| !self.ignored.contains(setting)) {
+            tracing::warn!(target: "agent::xds", %proxy, setting, "a setting of a proxy is invalid or not supported, and has no effect");
+        }
+        (self.blocked, self.ignored) = (blocked, ignored);
         self.session.respond(|kind| {
             let (resources, errors) = snapshot.resources(kind);
             for (name, error) in errors {

@@ -1,18 +1,23 @@
 //! Listeners of `api-gateway` entries. The entries `http-route` and `tcp-route` name the listeners they belong to.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::protection::{is_set, limit};
 use model::{API_GATEWAY, EntryKind, Json, merge_header_changes};
 use serde_json::json;
 
 use crate::clusters::duration;
-use crate::envoy::{list, text, tls_parameters};
+use crate::envoy::{all_of, any, extension, list, secret, text, tls_parameters};
 use crate::gateway::{self, Destination, GatewayListener, ServerTls, Traffic};
 use crate::inputs::InputKey;
-use crate::routes;
+use crate::intentions::HTTP_FILTER;
+use crate::paths::PathRule;
 use crate::snapshot::{Snapshot, is_http};
+use crate::{jwt, routes};
+
+/// Name of the filter that checks the tokens which a route requires.
+const CLAIMS_FILTER: &str = "jwt_claims";
 
 /// Returns the routes of a kind that belong to a listener, or to any listener of the gateway.
 fn bound(snapshot: &Snapshot<'_>, kind: EntryKind, listener: Option<&str>) -> Vec<Json> {
@@ -56,13 +61,15 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
     let mut plain: BTreeMap<i64, Vec<&Json>> = BTreeMap::new();
     for listener in list(&gateway, "Listeners") {
         let (Some(port), name) = (listener["Port"].as_i64(), text(listener, "Name")) else { continue };
-        let (tls, blocked_by) = (tls(listener, &gateway), unsupported_tls(listener, &gateway));
+        let tls = tls(listener, &gateway);
+        let (blocked_by, tls) = (tls.as_ref().err().copied(), tls.unwrap_or_default());
         let headers_kb_max = limit(listener, "MaxRequestHeadersKB");
         let (host_names, traffic, blocked_by) = if !is_http(text(listener, "Protocol")) {
             let routes = bound(snapshot, EntryKind::TcpRoute, Some(name));
             let service = routes.first().and_then(|route| list(route, "Services").first());
             let Some(service) = service else { continue };
-            let refused = refusal(&[&gateway, &listener["Override"], &listener["Default"], service]);
+            let needs_token = ["Override", "Default"].iter().any(|policy| is_set(&listener[policy]["JWT"]));
+            let refused = refusal(&[&gateway, service]).or(needs_token.then_some("JWT of a TCP listener"));
             (Vec::new(), Traffic::Connections(text(service, "Name").to_owned()), blocked_by.or(refused))
         } else if tls.is_none() && blocked_by.is_none() {
             plain.entry(port).or_default().push(listener);
@@ -83,42 +90,52 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
     listeners
 }
 
-fn tls(listener: &Json, gateway: &Json) -> Option<ServerTls> {
-    let own = &listener["TLS"];
-    let certificates = list(own, "Certificates").iter().filter_map(certificate);
-    let certificates: Vec<String> = certificates.map(|(kind, name)| gateway::secret_name(kind, &name)).collect();
-    (!certificates.is_empty()).then(|| ServerTls { certificates, parameters: tls_parameters(&[own, &gateway["TLS"]]) })
-}
-
-/// Returns the TLS setting that a listener cannot serve.
-fn unsupported_tls(listener: &Json, gateway: &Json) -> Option<&'static str> {
-    let (own, common) = (&listener["TLS"], &gateway["TLS"]);
-    let has_certificate = tls(listener, gateway).is_some();
-    if !own["SDS"].is_null() || (!has_certificate && !common["SDS"].is_null()) {
-        return Some("TLS.SDS");
+/// Returns the TLS settings of a listener, or the setting that it cannot serve.
+fn tls(listener: &Json, gateway: &Json) -> Result<Option<ServerTls>, &'static str> {
+    let blocks @ [own, common] = [&listener["TLS"], &gateway["TLS"]];
+    let entries = list(own, "Certificates").iter().filter_map(certificate);
+    let mut certificates: Vec<Json> = entries.map(|(kind, name)| secret(&gateway::secret_name(kind, &name))).collect();
+    if certificates.is_empty() || !own["SDS"].is_null() {
+        certificates = Vec::from_iter(gateway::external_certificate(&blocks)?);
     }
-    (!has_certificate && (is_set(own) || common["Enabled"] == true)).then_some("TLS without Certificates")
+    if certificates.is_empty() {
+        return if is_set(own) || common["Enabled"] == true { Err("TLS without Certificates") } else { Ok(None) };
+    }
+    Ok(Some(ServerTls { certificates, parameters: tls_parameters(&blocks) }))
 }
 
-/// Returns the virtual hosts of listeners with one port.
+/// Returns the filters and virtual hosts of listeners with one port.
 fn requests(snapshot: &Snapshot<'_>, gateway: &Json, listeners: &[&Json]) -> Traffic {
-    let mut hosts: BTreeMap<String, Vec<Rule>> = BTreeMap::new();
+    let (mut hosts, mut providers) = (BTreeMap::<String, Vec<Rule>>::new(), BTreeSet::new());
     for listener in listeners {
-        let refused = refusal(&[gateway, &listener["Override"], &listener["Default"]]);
         for route in bound(snapshot, EntryKind::HttpRoute, Some(text(listener, "Name"))) {
-            let rules: Vec<Rule> =
-                list(&route, "Rules").iter().flat_map(|rule| envoy_routes(snapshot, rule, refused)).collect();
+            let mut rules = Vec::new();
+            for rule in list(&route, "Rules") {
+                let tokens = required_tokens(listener, rule);
+                providers.extend(tokens.iter().flat_map(|requirement| jwt::provider_names(requirement)));
+                rules.extend(envoy_routes(snapshot, rule, refusal(&[gateway]), &tokens));
+            }
             for host in host_names(text(listener, "Hostname"), list(&route, "Hostnames")) {
                 hosts.entry(host).or_default().extend(rules.iter().cloned());
             }
         }
     }
+    // Every listener has the filter for claims, because routes that need it may arrive before a new listener.
+    let claims = extension(CLAIMS_FILTER, HTTP_FILTER, json!({}));
+    let guards = jwt::filter(snapshot.inputs, &providers).into_iter().chain([claims]).collect();
     let virtual_host = |(host, mut rules): (String, Vec<Rule>)| {
         rules.sort_by_key(|rule| rule.rank);
         let routes: Vec<Json> = rules.into_iter().map(|rule| rule.route).collect();
         json!({"name": host, "domains": [host], "routes": routes})
     };
-    Traffic::Requests(hosts.into_iter().map(virtual_host).collect())
+    Traffic::Requests { guards, hosts: hosts.into_iter().map(virtual_host).collect() }
+}
+
+/// Returns the requirements that all requests of a rule must meet. Those of the rule replace the listener's `Default`.
+fn required_tokens<'j>(listener: &'j Json, rule: &'j Json) -> Vec<&'j Json> {
+    let own = Some(&rule["Filters"]["JWT"]).filter(|own| is_set(own)).unwrap_or(&listener["Default"]["JWT"]);
+    let of_services = list(rule, "Services").iter().map(|service| &service["Filters"]["JWT"]);
+    of_services.chain([own, &listener["Override"]["JWT"]]).filter(|requirement| is_set(requirement)).collect()
 }
 
 /// Returns the host names that both the listener and the route have.
@@ -136,34 +153,94 @@ fn common_host(listener: &str, route: &str) -> Option<String> {
     if includes(&listener, &route) { Some(route) } else { includes(&route, &listener).then_some(listener) }
 }
 
+type Rank = (u8, Reverse<usize>, bool, Reverse<usize>, Reverse<usize>, bool);
+
 /// A route of Envoy. The lowest rank comes first: exact paths, patterns, the longest prefix, and then the route with more
 /// conditions, as in the Gateway API of Kubernetes.
 #[derive(Clone)]
 struct Rule {
-    rank: (u8, Reverse<usize>, bool, Reverse<usize>, Reverse<usize>),
+    rank: Rank,
     route: Json,
 }
 
-/// Returns the routes of a rule, one for each way to match it.
-fn envoy_routes(snapshot: &Snapshot<'_>, rule: &Json, refused: Option<&'static str>) -> Vec<Rule> {
+/// Returns the routes of a rule: one for each way to match it and for each group of its services.
+fn envoy_routes(snapshot: &Snapshot<'_>, rule: &Json, refused: Option<&'static str>, tokens: &[&Json]) -> Vec<Rule> {
     let services = list(rule, "Services");
     let filters = services.iter().flat_map(|service| [service, &service["Filters"]]).chain([&rule["Filters"]]);
     let refused = refused.or_else(|| refusal(&filters.collect::<Vec<_>>()));
-    let (destination, action) = (destination(rule), action(snapshot, services));
-    let any = [json!({})];
-    let matches = if list(rule, "Matches").is_empty() { &any } else { list(rule, "Matches") };
-    let conditions = matches.iter().flat_map(|condition| conditions(condition, text(&destination, "PrefixRewrite")));
-    let route = |http: Json| {
-        let rank = rank(&http);
-        let definition = json!({"Match": {"HTTP": http}, "Destination": destination});
-        let route = match (refused, &action) {
-            (Some(cause), _) => routes::response(&definition, 501, cause),
-            (None, None) => routes::response(&definition, 503, "this route has no service"),
-            (None, Some(action)) => routes::route(&definition, action.clone()),
-        };
-        Rule { rank, route }
+    let (claims, everything) = (claims(tokens), [json!({})]);
+    let mut all = Vec::new();
+    for condition in Some(list(rule, "Matches")).filter(|matches| !matches.is_empty()).unwrap_or(&everything) {
+        for Group { services, filters, bound } in groups(services) {
+            let (destination, action) = (destination(rule, filters), action(snapshot, services));
+            let whole = conditions(condition, "").remove(0);
+            for http in conditions(condition, text(&destination, "PrefixRewrite")) {
+                // The groups of a rule must stay in their order.
+                let rank = rank(if bound.is_some() { &whole } else { &http });
+                let definition = json!({"Match": {"HTTP": http}, "Destination": destination});
+                let mut route = match (refused, &action) {
+                    (Some(cause), _) => routes::response(&definition, 501, cause),
+                    (None, None) => routes::response(&definition, 503, "this route has no service"),
+                    (None, Some(action)) => routes::route(&definition, action.clone()),
+                };
+                let fraction = |bound| json!({"default_value": {"numerator": bound, "denominator": "MILLION"}});
+                route["match"]["runtime_fraction"] = bound.map(fraction).into();
+                route["typed_per_filter_config"] = claims.clone().into();
+                all.push(Rule { rank, route });
+            }
+        }
+        if refused.is_some() || claims.is_some() {
+            all.extend(other_spellings(conditions(condition, "").remove(0)));
+        }
+    }
+    all
+}
+
+/// Returns the route that keeps other spellings of a protected path away from more general routes.
+fn other_spellings(mut http: Json) -> Option<Rule> {
+    let (mut rank, pattern) = (rank(&http), PathRule::of(&http).other_spellings()?);
+    // It follows the routes of its rule.
+    rank.5 = true;
+    (http["PathExact"], http["PathPrefix"], http["PathRegex"]) = (Json::Null, Json::Null, pattern.into());
+    Some(Rule { rank, route: routes::ambiguous(routes::matcher(&http)) })
+}
+
+/// Returns the settings of a route for the filter that checks tokens; `None` if it needs none.
+fn claims(tokens: &[&Json]) -> Option<Json> {
+    let conditions: Vec<Json> = tokens.iter().filter_map(|requirement| jwt::permission(requirement)).collect();
+    let policy = (!conditions.is_empty())
+        .then(|| json!({"permissions": [all_of(conditions)], "principals": [{"any": true}]}))?;
+    let rules = json!({"rbac": {"rules": {"action": "ALLOW", "policies": {"jwt": policy}}}});
+    Some(json!({ CLAIMS_FILTER: any("envoy.extensions.filters.http.rbac.v3.RBACPerRoute", rules) }))
+}
+
+/// Services of a rule that share a route of Envoy.
+struct Group<'j> {
+    services: &'j [Json],
+    /// Filters that replace those of the rule.
+    filters: &'j Json,
+    /// Millionths of the requests that go to this group or an earlier one; `None` for the only group.
+    bound: Option<u32>,
+}
+
+/// Returns one group with all services, unless some have filters that only a route can have.
+fn groups(services: &[Json]) -> Vec<Group<'_>> {
+    let needs_route =
+        |it: &Json| ["URLRewrite", "RetryFilter", "TimeoutFilter"].iter().any(|name| is_set(&it["Filters"][name]));
+    if !services.iter().any(needs_route) {
+        return vec![Group { services, filters: &Json::Null, bound: None }];
+    }
+    let (total, mut sum) = (services.iter().map(weight).sum::<f64>(), 0.0);
+    let group = |service| {
+        sum += weight(service);
+        let bound = Some((sum / total * 1e6).round() as u32);
+        Group { services: std::slice::from_ref(service), filters: &service["Filters"], bound }
     };
-    conditions.map(route).collect()
+    services.iter().map(group).collect()
+}
+
+fn weight(service: &Json) -> f64 {
+    service["Weight"].as_f64().filter(|weight| *weight > 0.0).unwrap_or(1.0)
 }
 
 /// Returns why requests are refused: they would need a check that is not done.
@@ -175,7 +252,6 @@ fn refusal(settings: &[&Json]) -> Option<&'static str> {
     // The gateway's own block is the default of its listeners.
     let has_certificate_service = settings.iter().any(|it| it["Listeners"].is_null() && !it["TLS"]["SDS"].is_null());
     let causes = [
-        (has("JWT"), "this route needs JWT authentication, which is not supported"),
         (has_authorization, "this route needs external authorization, which is not supported"),
         (has("ExtProc"), "this route needs external processing, which is not supported"),
         (has_certificate_service, "this route needs TLS.SDS, which is not supported"),
@@ -214,7 +290,7 @@ fn conditions(condition: &Json, rewrite: &str) -> Vec<Json> {
     vec![http]
 }
 
-fn rank(http: &Json) -> (u8, Reverse<usize>, bool, Reverse<usize>, Reverse<usize>) {
+fn rank(http: &Json) -> Rank {
     let paths = ["PathExact", "PathRegex", "PathPrefix"].map(|field| text(http, field).len());
     let (kind, length) = match paths {
         [0, 0, prefix] => (2, prefix),
@@ -222,19 +298,20 @@ fn rank(http: &Json) -> (u8, Reverse<usize>, bool, Reverse<usize>, Reverse<usize
         [exact, ..] => (0, exact),
     };
     let count = |field: &str| Reverse(list(http, field).len());
-    (kind, Reverse(length), list(http, "Methods").is_empty(), count("Header"), count("QueryParam"))
+    (kind, Reverse(length), list(http, "Methods").is_empty(), count("Header"), count("QueryParam"), false)
 }
 
 /// Returns the changes of a rule in the form of `service-router` entries.
-fn destination(rule: &Json) -> Json {
+fn destination(rule: &Json, of_service: &Json) -> Json {
     let filters = &rule["Filters"];
-    let mut destination = filters["RetryFilter"].clone();
+    let filter = |name: &str| Some(&of_service[name]).filter(|own| is_set(own)).unwrap_or(&filters[name]);
+    let mut destination = filter("RetryFilter").clone();
     if !destination.is_object() {
         destination = json!({});
     }
-    destination["PrefixRewrite"] = filters["URLRewrite"]["Path"].clone();
+    destination["PrefixRewrite"] = filter("URLRewrite")["Path"].clone();
     for field in ["RequestTimeout", "IdleTimeout"] {
-        destination[field] = duration(&filters["TimeoutFilter"][field]);
+        destination[field] = duration(&filter("TimeoutFilter")[field]);
     }
     destination["RequestHeaders"] = header_changes(filters);
     destination["ResponseHeaders"] = header_changes(&rule["ResponseFilters"]);
@@ -256,9 +333,8 @@ fn header_changes(filters: &Json) -> Json {
 fn action(snapshot: &Snapshot<'_>, services: &[Json]) -> Option<Json> {
     let mut clusters = Vec::new();
     for service in services {
-        let upstream = snapshot.upstreams.iter().find(|upstream| upstream.id == text(service, "Name"));
-        let Some(chain) = upstream.and_then(|upstream| upstream.chain.as_ref()) else { continue };
-        let weight = service["Weight"].as_f64().filter(|weight| *weight > 0.0).unwrap_or(1.0);
+        let Some(chain) = snapshot.chain_of(text(service, "Name")) else { continue };
+        let weight = weight(service);
         for (name, share, of_split) in routes::shares(chain) {
             let mut cluster = json!({"name": name, "weight": (weight * share * 100.0).round()});
             let changes = json!({

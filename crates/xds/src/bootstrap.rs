@@ -4,16 +4,20 @@
 use std::net::SocketAddr;
 
 use model::Json;
+use model::protection::decode_valid;
+use serde::Deserialize;
 use serde_json::json;
 
-use crate::envoy::{address, any, extension};
+use crate::clusters::{fixed_cluster, with_protocol};
+use crate::envoy::{address, extension, pipe};
 use crate::limits::PATTERN_SIZE_MAX;
-use crate::snapshot::setting;
 
 /// Cluster of the agent.
 const AGENT: &str = "local_agent";
 /// Cluster of Envoy's own administration interface.
 const ADMIN: &str = "self_admin";
+/// Cluster of a program that serves metrics instead of Envoy.
+const BACKEND: &str = "prometheus_backend";
 /// Reporters of metrics.
 const STATSD: &str = "envoy.config.metrics.v3.StatsdSink";
 const DOG_STATSD: &str = "envoy.config.metrics.v3.DogStatsdSink";
@@ -29,8 +33,8 @@ pub struct Bootstrap {
     pub service: String,
     /// Datacenter of the agent.
     pub datacenter: String,
-    /// gRPC address of the agent: host or path of a Unix socket, and port.
-    pub agent: (String, u16),
+    /// gRPC address of the agent.
+    pub agent: AgentAddress,
     /// CA certificates of the agent's gRPC port, PEM; `None` without TLS.
     pub agent_ca: Option<String>,
     /// Trust domain of the mesh if `agent_ca` has its roots, which also sign the certificates of all services.
@@ -45,16 +49,77 @@ pub struct Bootstrap {
     pub token: String,
     /// `Config` of the proxy's registration, merged with central configuration.
     pub config: Json,
+    /// Listener for Prometheus, if `config` has its address.
+    pub prometheus: Prometheus,
 }
+
+/// gRPC address of an agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AgentAddress {
+    /// Host and port.
+    Tcp(String, u16),
+    /// Path of a Unix socket, which may be relative to the working directory of Envoy.
+    Socket(String),
+}
+
+/// Settings of the listener for Prometheus.
+#[derive(Clone, Debug, Default)]
+pub struct Prometheus {
+    /// Path of the metrics; `/metrics` if it is not set.
+    pub path: Option<String>,
+    /// Local port of a program that serves the metrics instead of Envoy.
+    pub backend_port: Option<u16>,
+    /// Files for TLS.
+    pub tls: Option<PrometheusTls>,
+}
+
+/// TLS of the listener for Prometheus.
+#[derive(Clone, Debug)]
+pub struct PrometheusTls {
+    /// CA certificates for those of clients, PEM.
+    pub ca: String,
+    /// File with the certificate.
+    pub cert_file: String,
+    /// File with its key.
+    pub key_file: String,
+}
+
+/// The part of a proxy's `Config` for the bootstrap configuration.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Settings {
+    envoy_bootstrap_json_tpl: Option<String>,
+    envoy_prometheus_bind_addr: Option<String>,
+    envoy_stats_bind_addr: Option<String>,
+    envoy_ready_bind_addr: Option<String>,
+    envoy_extra_static_clusters_json: String,
+    envoy_extra_static_listeners_json: String,
+    envoy_extra_stats_sinks_json: String,
+    envoy_statsd_url: Option<String>,
+    envoy_dogstatsd_url: Option<String>,
+    envoy_stats_tags: Vec<String>,
+    envoy_stats_config_json: Option<String>,
+    envoy_stats_flush_interval: Option<String>,
+    envoy_tracing_json: Option<String>,
+}
+
+/// Returns the value of an environment variable.
+pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// A setting of the proxy that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{setting}: {cause}")]
 pub struct BootstrapError {
     /// Name of the setting in the proxy's `Config`.
-    pub setting: &'static str,
+    pub setting: String,
     /// Cause, with a remedy where there is one.
     pub cause: String,
+}
+
+impl BootstrapError {
+    fn new(setting: &str, cause: impl Into<String>) -> Self {
+        Self { setting: setting.to_owned(), cause: cause.into() }
+    }
 }
 
 impl Bootstrap {
@@ -62,42 +127,37 @@ impl Bootstrap {
     ///
     /// # Errors
     /// Fails when a setting of the proxy is not of its form, or is not supported.
-    pub fn document(&self) -> Result<Json, BootstrapError> {
-        if !setting(&self.config, "envoy_bootstrap_json_tpl").is_null() {
-            let cause = "templates are not supported; use the envoy_extra_static_* settings".to_owned();
-            return Err(BootstrapError { setting: "envoy_bootstrap_json_tpl", cause });
+    pub fn document(&self, environment: Environment<'_>) -> Result<Json, BootstrapError> {
+        let (settings, invalid) = decode_valid::<Settings>(&self.config);
+        if let Some(key) = invalid.first() {
+            return Err(BootstrapError::new(key, "the value has the wrong type"));
         }
-        let mut clusters = vec![self.agent_cluster()];
-        let mut listeners = Vec::new();
-        for (name, path, source) in [
-            ("envoy_prometheus_bind_addr", "/metrics", "/stats/prometheus"),
-            ("envoy_stats_bind_addr", "/stats", "/stats"),
+        if settings.envoy_bootstrap_json_tpl.is_some() {
+            let cause = "templates are not supported; use the envoy_extra_static_* settings";
+            return Err(BootstrapError::new("envoy_bootstrap_json_tpl", cause));
+        }
+        let mut sinks = elements("envoy_extra_stats_sinks_json", &settings.envoy_extra_stats_sinks_json)?;
+        for (name, url, sink, message) in [
+            ("envoy_statsd_url", &settings.envoy_statsd_url, "envoy.stat_sinks.statsd", STATSD),
+            ("envoy_dogstatsd_url", &settings.envoy_dogstatsd_url, "envoy.stat_sinks.dog_statsd", DOG_STATSD),
         ] {
-            listeners.extend(self.bind_address(name)?.map(|bind| admin_listener(name, bind, path, source)));
+            let Some(url) = url else { continue };
+            let address = statsd_address(url, environment).map_err(|cause| BootstrapError::new(name, cause))?;
+            sinks.push(extension(sink, message, json!({"address": address})));
         }
-        listeners.extend(self.ready.map(|bind| admin_listener("envoy_ready", bind, "/ready", "/ready")));
-        if !listeners.is_empty() {
-            let admin = address(&self.admin.ip().to_string(), self.admin.port().into());
-            clusters.push(cluster(ADMIN, &admin));
-        }
-        clusters.extend(self.elements("envoy_extra_static_clusters_json")?);
-        listeners.extend(self.elements("envoy_extra_static_listeners_json")?);
-        let mut sinks = self.elements("envoy_extra_stats_sinks_json")?;
-        sinks.extend(self.statsd("envoy_statsd_url", "envoy.stat_sinks.statsd", STATSD)?);
-        sinks.extend(self.statsd("envoy_dogstatsd_url", "envoy.stat_sinks.dog_statsd", DOG_STATSD)?);
         let mut document = json!({
             "admin": {
                 "access_log": [extension("file", "envoy.extensions.access_loggers.file.v3.FileAccessLog",
                     json!({"path": self.admin_access_log}))],
-                "address": address(&self.admin.ip().to_string(), self.admin.port().into()),
+                "address": socket(self.admin),
             },
             "node": {
                 "cluster": self.service,
                 "id": self.proxy_id,
                 "metadata": {"namespace": "default", "partition": "default"},
             },
-            "static_resources": {"clusters": clusters, "listeners": listeners},
-            "stats_config": self.statistics()?,
+            "static_resources": self.static_resources(&settings)?,
+            "stats_config": self.statistics(&settings)?,
             "dynamic_resources": self.dynamic_resources(),
             "layered_runtime": {"layers": [
                 {"name": "base", "static_layer": {"re2.max_program_size.error_level": PATTERN_SIZE_MAX}},
@@ -107,8 +167,8 @@ impl Bootstrap {
         if !self.node_name.is_empty() {
             document["node"]["metadata"]["node_name"] = self.node_name.as_str().into();
         }
-        let interval = setting(&self.config, "envoy_stats_flush_interval");
-        let tracing = self.json("envoy_tracing_json")?;
+        let interval: Json = settings.envoy_stats_flush_interval.into();
+        let tracing = parse("envoy_tracing_json", settings.envoy_tracing_json.as_deref().unwrap_or("null"))?;
         for (name, value) in [("stats_flush_interval", interval), ("tracing", tracing), ("stats_sinks", sinks.into())] {
             if !value.is_null() && value != json!([]) {
                 document[name] = value;
@@ -117,15 +177,37 @@ impl Bootstrap {
         Ok(document)
     }
 
-    fn agent_cluster(&self) -> Json {
-        let (host, port) = &self.agent;
-        let mut agent = cluster(AGENT, &address(host, (*port).into()));
-        if !host.starts_with('/') && host.parse::<std::net::IpAddr>().is_err() {
-            agent["type"] = "STRICT_DNS".into();
+    fn static_resources(&self, settings: &Settings) -> Result<Json, BootstrapError> {
+        let (mut clusters, mut listeners) = (vec![self.agent_cluster()], Vec::new());
+        let bind = |name: &str, given: &Option<String>| {
+            let invalid = |given| BootstrapError::new(name, format!("{given:?} is not of the form IP:port or :port"));
+            given.as_deref().map(|given| bind_address(given).ok_or_else(|| invalid(given))).transpose()
+        };
+        if let Some(bind) = bind("envoy_prometheus_bind_addr", &settings.envoy_prometheus_bind_addr)? {
+            listeners.push(self.prometheus.listener(bind));
+            clusters
+                .extend(self.prometheus.backend_port.map(|port| cluster(BACKEND, &address("127.0.0.1", port.into()))));
         }
-        let message = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
-        let options = any(message, json!({"explicit_http_config": {"http2_protocol_options": {}}}));
-        agent["typed_extension_protocol_options"] = json!({ message: options });
+        if let Some(bind) = bind("envoy_stats_bind_addr", &settings.envoy_stats_bind_addr)? {
+            listeners.push(page_listener("envoy_stats_bind_addr", bind, "/stats", (ADMIN, "/stats")));
+        }
+        if let Some(bind) = self.ready.or(bind("envoy_ready_bind_addr", &settings.envoy_ready_bind_addr)?) {
+            listeners.push(page_listener("envoy_ready", bind, "/ready", (ADMIN, "/ready")));
+        }
+        if !listeners.is_empty() {
+            clusters.push(cluster(ADMIN, &socket(self.admin)));
+        }
+        clusters.extend(elements("envoy_extra_static_clusters_json", &settings.envoy_extra_static_clusters_json)?);
+        listeners.extend(elements("envoy_extra_static_listeners_json", &settings.envoy_extra_static_listeners_json)?);
+        Ok(json!({"clusters": clusters, "listeners": listeners}))
+    }
+
+    fn agent_cluster(&self) -> Json {
+        let address = match &self.agent {
+            AgentAddress::Tcp(host, port) => address(host, (*port).into()),
+            AgentAddress::Socket(path) => pipe(path),
+        };
+        let mut agent = with_protocol(cluster(AGENT, &address), "grpc");
         if let Some(roots) = &self.agent_ca {
             let mut validation = json!({"trusted_ca": {"inline_string": roots}});
             if let Some(domain) = &self.agent_trust_domain {
@@ -162,10 +244,9 @@ impl Bootstrap {
     }
 
     /// Returns the tags of metrics: the source is always this service, the destination is in the names of clusters.
-    fn statistics(&self) -> Result<Json, BootstrapError> {
-        let own = self.json("envoy_stats_config_json")?;
-        if !own.is_null() {
-            return Ok(own);
+    fn statistics(&self, settings: &Settings) -> Result<Json, BootstrapError> {
+        if let Some(own) = &settings.envoy_stats_config_json {
+            return parse("envoy_stats_config_json", own);
         }
         let fixed = [
             ("local_cluster", self.service.as_str()),
@@ -188,72 +269,95 @@ impl Bootstrap {
             let pattern = tag_pattern("(?:tcp|http)[.]upstream", "", &[PART; 4], at);
             tags.push(json!({"tag_name": format!("consul.upstream.{part}"), "regex": pattern}));
         }
-        for tag in setting(&self.config, "envoy_stats_tags").as_array().into_iter().flatten().filter_map(Json::as_str) {
-            let (name, value) = tag.split_once('=').unwrap_or((tag, ""));
+        for tag in &settings.envoy_stats_tags {
+            let (name, value) = tag.split_once('=').unwrap_or((tag, "1"));
+            // Envoy does not start with two tags of one name.
+            tags.retain(|other| other["tag_name"] != name);
             tags.push(json!({"tag_name": name, "fixed_value": value}));
         }
         Ok(json!({"stats_tags": tags, "use_all_default_tags": true}))
     }
+}
 
-    /// Reads an address to listen on; `None` if it is not set.
-    fn bind_address(&self, name: &'static str) -> Result<Option<SocketAddr>, BootstrapError> {
-        let bind = setting(&self.config, name);
-        let Some(bind) = bind.as_str().filter(|bind| !bind.is_empty()) else { return Ok(None) };
-        let wrong = |_| BootstrapError { setting: name, cause: format!("{bind:?} is not of the form IP:port") };
-        bind.parse().map(Some).map_err(wrong)
-    }
-
-    fn statsd(&self, name: &'static str, sink: &str, message: &str) -> Result<Option<Json>, BootstrapError> {
-        let url = setting(&self.config, name);
-        let Some(url) = url.as_str().filter(|url| !url.is_empty()) else { return Ok(None) };
-        let host = url.strip_prefix("udp://").and_then(|host| host.parse::<SocketAddr>().ok());
-        let wrong = || BootstrapError { setting: name, cause: format!("{url:?} is not of the form udp://IP:port") };
-        let host = host.ok_or_else(wrong)?;
-        let address = json!({"socket_address": {
-            "protocol": "UDP", "address": host.ip().to_string(), "port_value": host.port(),
-        }});
-        Ok(Some(extension(sink, message, json!({"address": address}))))
-    }
-
-    /// Parses a setting that contains JSON; `null` if it is not set.
-    fn json(&self, name: &'static str) -> Result<Json, BootstrapError> {
-        match setting(&self.config, name).as_str() {
-            None | Some("") => Ok(Json::Null),
-            Some(text) => serde_json::from_str(text)
-                .map_err(|error| BootstrapError { setting: name, cause: format!("invalid JSON: {error}") }),
+impl Prometheus {
+    fn listener(&self, bind: SocketAddr) -> Json {
+        let Self { path, backend_port, tls } = self;
+        let source = (if backend_port.is_some() { BACKEND } else { ADMIN }, "/stats/prometheus");
+        let mut listener =
+            page_listener("envoy_prometheus_bind_addr", bind, path.as_deref().unwrap_or("/metrics"), source);
+        if let Some(PrometheusTls { ca, cert_file, key_file }) = tls {
+            let certificate =
+                json!({"certificate_chain": {"filename": cert_file}, "private_key": {"filename": key_file}});
+            let common =
+                json!({"tls_certificates": [certificate], "validation_context": {"trusted_ca": {"inline_string": ca}}});
+            let message = "envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext";
+            listener["filter_chains"][0]["transport_socket"] =
+                extension("tls", message, json!({"common_tls_context": common}));
         }
-    }
-
-    /// Parses a setting that contains elements of a list, separated by commas.
-    fn elements(&self, name: &'static str) -> Result<Vec<Json>, BootstrapError> {
-        let text = setting(&self.config, name);
-        let text = text.as_str().unwrap_or_default().trim();
-        let list = if text.starts_with('[') { text.to_owned() } else { format!("[{text}]") };
-        serde_json::from_str(&list)
-            .map_err(|error| BootstrapError { setting: name, cause: format!("invalid JSON: {error}") })
+        listener
     }
 }
 
-/// Returns a listener that shows one page of the administration interface, such as the metrics for a collector.
-fn admin_listener(name: &str, bind: SocketAddr, path: &str, source: &str) -> Json {
-    let route = json!({"match": {"path": path}, "route": {"cluster": ADMIN, "prefix_rewrite": source}});
+/// Reads an address to listen on. Without a host, it is on all addresses.
+#[must_use]
+pub fn bind_address(given: &str) -> Option<SocketAddr> {
+    match given.rsplit_once(':')? {
+        ("", port) => format!("0.0.0.0:{port}").parse().ok(),
+        ("localhost", port) => format!("127.0.0.1:{port}").parse().ok(),
+        _ => given.parse().ok(),
+    }
+}
+
+/// Reads the URL of a StatsD server. As in Consul, it may be one environment variable, or contain `${HOST_IP}`.
+fn statsd_address(given: &str, environment: Environment<'_>) -> Result<Json, String> {
+    let variable = |name: &str| environment(name).ok_or_else(|| format!("the environment variable {name} is not set"));
+    let url = match given.strip_prefix('$') {
+        Some(name) => variable(name.trim_matches(['{', '}']))?,
+        None if given.contains("${HOST_IP}") => {
+            let host = variable("HOST_IP")?;
+            let needs_brackets = host.contains(':') && !given.contains('[');
+            given.replace("${HOST_IP}", &if needs_brackets { format!("[{host}]") } else { host })
+        }
+        None => given.to_owned(),
+    };
+    if let Some(path) = url.strip_prefix("unix://") {
+        return Ok(pipe(path));
+    }
+    let server = url.strip_prefix("udp://").and_then(bind_address);
+    let mut address =
+        socket(server.ok_or_else(|| format!("{given:?} is not of the form udp://IP:port or unix://PATH"))?);
+    address["socket_address"]["protocol"] = "UDP".into();
+    Ok(address)
+}
+
+/// Parses a setting that contains JSON.
+fn parse<T: serde::de::DeserializeOwned>(name: &str, text: &str) -> Result<T, BootstrapError> {
+    serde_json::from_str(text).map_err(|error| BootstrapError::new(name, format!("invalid JSON: {error}")))
+}
+
+/// Parses a setting that contains elements of a list, separated by commas.
+fn elements(name: &str, text: &str) -> Result<Vec<Json>, BootstrapError> {
+    if text.trim().starts_with('[') { parse(name, text) } else { parse(name, &format!("[{text}]")) }
+}
+
+/// Returns a listener that shows one page of a cluster, such as the metrics for a collector.
+fn page_listener(name: &str, bind: SocketAddr, path: &str, (cluster, page): (&str, &str)) -> Json {
+    let route = json!({"match": {"path": path}, "route": {"cluster": cluster, "prefix_rewrite": page}});
     let hosts = json!([{"name": name, "domains": ["*"], "routes": [route]}]);
     let router = extension("router", "envoy.extensions.filters.http.router.v3.Router", json!({}));
-    let message = "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager";
     let manager = json!({"stat_prefix": name, "route_config": {"virtual_hosts": hosts}, "http_filters": [router]});
-    let filter = extension("http", message, manager);
-    let address = address(&bind.ip().to_string(), bind.port().into());
-    json!({"name": name, "address": address, "filter_chains": [{"filters": [filter]}]})
+    let filter = extension("http", crate::filters::HTTP_MANAGER, manager);
+    json!({"name": name, "address": socket(bind), "filter_chains": [{"filters": [filter]}]})
+}
+
+fn socket(at: SocketAddr) -> Json {
+    address(&at.ip().to_string(), at.port().into())
 }
 
 fn cluster(name: &str, address: &Json) -> Json {
-    let endpoints = json!([{"lb_endpoints": [{"endpoint": {"address": address}}]}]);
-    json!({
-        "name": name,
-        "type": "STATIC",
-        "connect_timeout": "1s",
-        "load_assignment": {"cluster_name": name, "endpoints": endpoints},
-    })
+    let mut cluster = fixed_cluster(name, address);
+    cluster["connect_timeout"] = "1s".into();
+    cluster
 }
 
 /// Any part of the name of a metric.
@@ -277,7 +381,8 @@ mod tests {
             node_name: String::new(),
             service: "web".to_owned(),
             datacenter: "dc1".to_owned(),
-            agent: ("127.0.0.1".to_owned(), 8502),
+            agent: AgentAddress::Tcp("127.0.0.1".to_owned(), 8502),
+            prometheus: Prometheus::default(),
             agent_ca: None,
             agent_trust_domain: None,
             ready: None,
@@ -290,7 +395,7 @@ mod tests {
 
     #[test]
     fn envoy_learns_who_it_is_and_where_its_agent_is() {
-        let document = bootstrap(json!({})).document().unwrap();
+        let document = bootstrap(json!({})).document(&|_| None).unwrap();
         assert_eq!(document["node"]["id"], "web-sidecar-proxy");
         assert_eq!(document["node"]["cluster"], "web");
         let service = &document["dynamic_resources"]["ads_config"]["grpc_services"][0];
@@ -307,13 +412,27 @@ mod tests {
             "envoy_dogstatsd_url": "udp://127.0.0.1:8125",
             "envoy_extra_static_clusters_json": r#"{"name": "a"}, {"name": "b"}"#,
         }));
-        let document = document.document().unwrap();
+        let document = document.document(&|_| None).unwrap();
         let names = |list: &Json| -> Vec<String> {
             list.as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap().to_owned()).collect()
         };
         assert_eq!(names(&document["static_resources"]["clusters"]), ["local_agent", "self_admin", "a", "b"]);
         assert_eq!(names(&document["static_resources"]["listeners"]), ["envoy_prometheus_bind_addr"]);
         assert_eq!(names(&document["stats_sinks"]), ["envoy.stat_sinks.dog_statsd"]);
+    }
+
+    #[test]
+    fn statsd_addresses_may_come_from_the_environment() {
+        let environment = |name: &str| match name {
+            "HOST_IP" => Some("::1".to_owned()),
+            "STATSD" => Some("udp://127.0.0.1:1".to_owned()),
+            _ => None,
+        };
+        let read = |url: &str| statsd_address(url, &environment);
+        assert_eq!(read("$STATSD").unwrap()["socket_address"]["port_value"], 1);
+        assert_eq!(read("udp://${HOST_IP}:8125").unwrap()["socket_address"]["address"], "::1");
+        assert_eq!(read("unix:///run/statsd.sock").unwrap(), pipe("/run/statsd.sock"));
+        assert!(read("$OTHER").unwrap_err().contains("OTHER is not set"));
     }
 
     #[test]
@@ -324,7 +443,7 @@ mod tests {
             ("envoy_tracing_json", "{"),
             ("envoy_bootstrap_json_tpl", "{{ .X }}"),
         ] {
-            let error = bootstrap(json!({ setting: value })).document().unwrap_err();
+            let error = bootstrap(json!({ setting: value })).document(&|_| None).unwrap_err();
             assert_eq!(error.setting, setting);
         }
     }

@@ -3,36 +3,37 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use connect_ca::Identity;
 use model::protection::limit;
 use model::{ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, ExposedPath, Json, Status};
 use serde::Deserialize as _;
 use serde_json::json;
 
-use crate::envoy::{address, any, extension, list, outbound_tls, text, this_stream};
+use crate::envoy::{address, any, extension, list, outbound_tls, pipe, text, this_stream};
 use crate::inputs::InputKey;
-use crate::snapshot::{Snapshot, Upstream, setting};
+use crate::settings::{DnsDiscovery, Limits, PassiveHealthCheck, UpstreamConfig, milliseconds};
+use crate::snapshot::{Role, Snapshot, Upstream};
+use crate::{authorization, jwt, mesh_gateway, overrides, terminating_gateway, transparent};
 
-/// Name of the cluster of the local service, also in metrics.
-pub(crate) const LOCAL_SERVICE: &str = "local_app";
-/// Default timeout for connecting to the local service.
-const LOCAL_CONNECT_TIMEOUT: &str = "5s";
+/// Default timeout for connecting.
+pub(crate) const CONNECT_TIMEOUT: &str = "5s";
 
-/// Instances that are called for an upstream.
-struct TargetCluster<'s> {
-    name: String,
-    upstream: &'s Upstream,
-    protocol: &'s str,
-    connect_timeout: &'s str,
-    load_balancer: &'s Json,
-    /// Server name for TLS.
-    server_name: String,
-    /// URIs that the certificates of the instances may have.
-    uris: Vec<String>,
-    endpoints: Vec<Endpoint>,
+/// Instances that a sidecar or gateway calls.
+#[derive(Clone, Default)]
+pub(crate) struct TargetCluster {
+    pub name: String,
+    pub config: UpstreamConfig,
+    pub protocol: String,
+    pub connect_timeout: String,
+    pub load_balancer: Json,
+    /// Transport socket; null for none.
+    pub tls: Json,
+    /// Options of its connections; null for none.
+    pub options: Json,
+    pub endpoints: Vec<Endpoint>,
 }
 
-struct Endpoint {
+#[derive(Clone)]
+pub(crate) struct Endpoint {
     host: String,
     port: i64,
     weight: i64,
@@ -40,19 +41,21 @@ struct Endpoint {
 
 /// Returns all clusters.
 pub(crate) fn clusters(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
-    let mut clusters: Vec<Json> = snapshot.is_sidecar().then(|| local_service(snapshot)).into_iter().collect();
-    let mut exposed = BTreeSet::new();
-    for path in snapshot.exposed_paths().iter().filter(|path| exposed.insert(path.local_path_port)) {
-        let cluster = static_cluster(&exposed_cluster(path), &address("127.0.0.1", path.local_path_port));
+    let mut clusters = Vec::from_iter((snapshot.role == Role::Sidecar).then(|| local_service(snapshot)));
+    for path in snapshot.exposed_paths() {
+        let cluster = fixed_cluster(&exposed_cluster(&path), &address("127.0.0.1", path.local_path_port));
         clusters.push(with_protocol(cluster, &path.protocol));
     }
     clusters.extend(target_clusters(snapshot).iter().map(|target| target_cluster(snapshot, target)));
-    let mut names = BTreeSet::new();
     for chain in snapshot.upstreams.iter().filter_map(|upstream| upstream.chain.as_ref()) {
         for resolver in chain.nodes.values().filter_map(|node| node.resolver.as_ref()) {
             clusters.extend(failover_cluster(chain, resolver));
         }
     }
+    clusters.extend(transparent::clusters(snapshot));
+    clusters.extend(authorization::clusters(snapshot));
+    clusters.extend(jwt::clusters(snapshot.inputs));
+    let mut names = BTreeSet::new();
     let named = clusters.into_iter().map(|cluster| (text(&cluster, "name").to_owned(), cluster));
     named.filter(|(name, _)| names.insert(name.clone())).collect()
 }
@@ -64,29 +67,43 @@ pub(crate) fn endpoints(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
     separate.map(|cluster| (cluster.name.clone(), load_assignment(cluster))).collect()
 }
 
+/// Returns the name of the cluster of the local service, also in metrics.
+pub(crate) fn local_name<'s>(snapshot: &'s Snapshot<'_>) -> &'s str {
+    snapshot.config.envoy_local_cluster_json.as_ref().and_then(|own| own.0["name"].as_str()).unwrap_or("local_app")
+}
+
 fn local_service(snapshot: &Snapshot<'_>) -> Json {
-    let settings = &snapshot.settings;
-    let host = [text(settings, "LocalServiceSocketPath"), text(settings, "LocalServiceAddress"), "127.0.0.1"];
-    let host = host.into_iter().find(|host| !host.is_empty()).unwrap_or_default();
+    let Snapshot { settings, config, .. } = snapshot;
     let port = settings["LocalServicePort"].as_i64().unwrap_or_default();
-    let mut cluster = static_cluster(LOCAL_SERVICE, &address(host, port));
-    if let Some(timeout) = snapshot.config("local_connect_timeout_ms").as_u64() {
-        cluster["connect_timeout"] = format!("{timeout}ms").into();
+    let address = match (text(settings, "LocalServiceSocketPath"), text(settings, "LocalServiceAddress")) {
+        ("", "") => address("127.0.0.1", port),
+        ("", host) => address(host, port),
+        (path, _) => pipe(path),
+    };
+    let mut cluster = with_protocol(fixed_cluster(local_name(snapshot), &address), &config.protocol);
+    if config.local_connect_timeout_ms > 0 {
+        cluster["connect_timeout"] = milliseconds(config.local_connect_timeout_ms).into();
     }
     if let Some(connections) = limit(&settings["Config"], "max_inbound_connections") {
         cluster["circuit_breakers"] = json!({"thresholds": [{"max_connections": connections}]});
     }
-    with_protocol(cluster, snapshot.config("protocol").as_str().unwrap_or_default())
+    config.envoy_local_cluster_json.as_ref().map_or(cluster, |own| own.0.clone())
 }
 
-fn static_cluster(name: &str, address: &Json) -> Json {
+/// Returns a cluster with one address, which may have a host name.
+pub(crate) fn fixed_cluster(name: &str, address: &Json) -> Json {
     let endpoints = json!([{"lb_endpoints": [{"endpoint": {"address": address}}]}]);
-    json!({
+    let is_name = address["socket_address"]["address"].as_str().is_some_and(|host| host.parse::<IpAddr>().is_err());
+    let mut cluster = json!({
         "name": name,
-        "type": "STATIC",
-        "connect_timeout": LOCAL_CONNECT_TIMEOUT,
+        "type": if is_name { "STRICT_DNS" } else { "STATIC" },
+        "connect_timeout": CONNECT_TIMEOUT,
         "load_assignment": {"cluster_name": name, "endpoints": endpoints},
-    })
+    });
+    if is_name {
+        cluster["dns_lookup_family"] = "V4_PREFERRED".into();
+    }
+    cluster
 }
 
 /// Returns the name of the cluster behind an exposed path.
@@ -95,7 +112,7 @@ pub(crate) fn exposed_cluster(path: &ExposedPath) -> String {
 }
 
 /// Adds that a service speaks HTTP/2, if it does.
-fn with_protocol(mut cluster: Json, protocol: &str) -> Json {
+pub(crate) fn with_protocol(mut cluster: Json, protocol: &str) -> Json {
     if matches!(protocol, "http2" | "grpc") {
         let message = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
         let options = any(message, json!({"explicit_http_config": {"http2_protocol_options": {}}}));
@@ -116,7 +133,12 @@ fn target_name(chain: &DiscoveryChain, target: &ChainTarget) -> String {
 
 /// Returns the name of the cluster for a resolver; `None` for a target that the chain does not have.
 pub(crate) fn cluster_of(chain: &DiscoveryChain, resolver: &ChainResolver) -> Option<String> {
-    Some(target_name(chain, chain.targets.get(&resolver.target)?))
+    let name = target_name(chain, chain.targets.get(&resolver.target)?);
+    // Envoy would use a changed list of targets before they are ready. Routes move to a new name only afterwards.
+    Some(match resolver.targets().count() {
+        1 => name,
+        count => format!("failover~{count}~{name}"),
+    })
 }
 
 /// Returns the cluster for connections, which no route or split applies to.
@@ -126,39 +148,50 @@ pub(crate) fn first_cluster(chain: &DiscoveryChain) -> Option<String> {
 
 /// Returns the name of the cluster for a prepared query; `None` for other upstreams.
 pub(crate) fn query_cluster(upstream: &Upstream) -> Option<String> {
-    let InputKey::PreparedQuery { name } = &upstream.input else { return None };
-    upstream.blocked_by.is_none().then(|| format!("{name}.query"))
+    let InputKey::PreparedQuery { name, datacenter } = &upstream.input else { return None };
+    upstream.blocked_by.is_none().then(|| format!("{name}.default.{datacenter}.query"))
 }
 
-/// Returns the clusters of all targets. A target in several positions of a failover has a cluster for each.
-fn target_clusters<'s>(snapshot: &'s Snapshot<'_>) -> Vec<TargetCluster<'s>> {
-    let mut clusters = Vec::new();
+/// Returns the clusters of all targets, each name once.
+fn target_clusters(snapshot: &Snapshot<'_>) -> Vec<TargetCluster> {
+    let mut clusters = terminating_gateway::targets(snapshot);
+    if snapshot.role == Role::MeshGateway {
+        clusters.extend(mesh_gateway::targets(snapshot));
+    }
     for upstream in &snapshot.upstreams {
-        let Some(chain) = &upstream.chain else {
-            clusters.extend(query_target(snapshot, upstream));
-            continue;
-        };
-        for node in chain.nodes.values() {
-            let Some(resolver) = &node.resolver else { continue };
-            let has_failover = resolver.targets().nth(1).is_some();
-            for (at, target) in resolver.targets().enumerate() {
-                // Services of peered clusters are reached through their gateways only.
-                let Some(target) = chain.targets.get(target).filter(|target| target.peer.is_empty()) else { continue };
-                let name = match (has_failover, cluster_of(chain, resolver)) {
-                    (true, Some(name)) => failover_name(at, &name),
-                    _ => target_name(chain, target),
-                };
-                clusters.push(TargetCluster {
-                    name,
-                    upstream,
-                    protocol: &chain.protocol,
-                    connect_timeout: &resolver.connect_timeout,
-                    load_balancer: &node.load_balancer,
-                    server_name: target.sni.clone(),
-                    uris: vec![uri(snapshot, &target.service, &target.datacenter)],
-                    endpoints: instances(snapshot, target),
-                });
-            }
+        let of_query = || query_target(snapshot, upstream).into_iter().collect();
+        let found: Vec<_> = upstream.chain.as_ref().map_or_else(of_query, |it| chain_targets(snapshot, upstream, it));
+        // A listener of the user refers to the cluster of the user by its name.
+        let own = upstream.config.envoy_cluster_json.as_ref().map(|own| text(&own.0, "name").to_owned());
+        let renamed = own.zip(found.first()).map(|(name, first)| TargetCluster { name, ..first.clone() });
+        clusters.extend(found.into_iter().chain(renamed));
+    }
+    let mut names = BTreeSet::new();
+    clusters.retain(|cluster| names.insert(cluster.name.clone()));
+    clusters
+}
+
+/// Returns the clusters of a chain. A target in several positions of a failover has a cluster for each.
+fn chain_targets(snapshot: &Snapshot<'_>, upstream: &Upstream, chain: &DiscoveryChain) -> Vec<TargetCluster> {
+    let mut clusters = Vec::new();
+    for node in chain.nodes.values() {
+        let Some(resolver) = &node.resolver else { continue };
+        let Some(first) = chain.targets.get(&resolver.target) else { continue };
+        let has_failover = resolver.targets().nth(1).is_some();
+        for (at, target) in resolver.targets().enumerate() {
+            // Services of peered clusters are reached through their gateways only.
+            let Some(target) = chain.targets.get(target).filter(|target| target.peer.is_empty()) else { continue };
+            let name = target_name(chain, first);
+            clusters.push(TargetCluster {
+                name: if has_failover { failover_name(at, &name) } else { name },
+                config: upstream.config.clone(),
+                protocol: chain.protocol.clone(),
+                connect_timeout: resolver.connect_timeout.clone(),
+                load_balancer: node.load_balancer.clone(),
+                tls: outbound_tls(&snapshot.mesh, &target.sni, &[snapshot.uri(&target.service, &target.datacenter)]),
+                options: Json::Null,
+                endpoints: TargetInputs::new(snapshot, target, has_failover).endpoints(snapshot, target),
+            });
         }
     }
     clusters
@@ -175,7 +208,8 @@ fn failover_cluster(chain: &DiscoveryChain, resolver: &ChainResolver) -> Option<
     let name = cluster_of(chain, resolver)?;
     let is_reachable = |(_, id): &(usize, &str)| chain.targets.get(*id).is_some_and(|target| target.peer.is_empty());
     let targets = resolver.targets().enumerate().filter(is_reachable);
-    let names: Vec<String> = targets.map(|(at, _)| failover_name(at, &name)).collect();
+    let first = target_name(chain, chain.targets.get(&resolver.target)?);
+    let names: Vec<String> = targets.map(|(at, _)| failover_name(at, &first)).collect();
     let message = "envoy.extensions.clusters.aggregate.v3.ClusterConfig";
     let cluster_type = extension("envoy.clusters.aggregate", message, json!({"clusters": names}));
     let connect_timeout = &resolver.connect_timeout;
@@ -183,17 +217,79 @@ fn failover_cluster(chain: &DiscoveryChain, resolver: &ChainResolver) -> Option<
     Some(json!({"name": name, "cluster_type": cluster_type, "connect_timeout": connect_timeout, "lb_policy": policy}))
 }
 
-fn uri(snapshot: &Snapshot<'_>, service: &str, datacenter: &str) -> String {
-    let (trust_domain, datacenter) = (snapshot.trust_domain.clone(), datacenter.to_owned());
-    Identity::Service { trust_domain, datacenter, name: service.to_owned() }.uri()
+/// Returns the inputs with the endpoints of an upstream.
+pub(crate) fn inputs(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Vec<InputKey> {
+    let Some(chain) = &upstream.chain else { return Vec::from_iter(query_gateways(snapshot, upstream)) };
+    let mut keys = Vec::new();
+    for resolver in chain.nodes.values().filter_map(|node| node.resolver.as_ref()) {
+        let has_failover = resolver.targets().nth(1).is_some();
+        for target in resolver.targets().filter_map(|id| chain.targets.get(id)).filter(|it| it.peer.is_empty()) {
+            let TargetInputs { gateways, instances, outside } = TargetInputs::new(snapshot, target, has_failover);
+            keys.extend([gateways, instances, outside].into_iter().flatten());
+        }
+    }
+    keys
 }
 
-/// Returns the endpoints of a target: its healthy instances, or the mesh gateways in front of them.
-fn instances(snapshot: &Snapshot<'_>, target: &ChainTarget) -> Vec<Endpoint> {
-    let rows = snapshot.inputs.json(&snapshot.instances(target));
-    let is_remote = target.datacenter != snapshot.proxy.datacenter;
+/// Returns the input with the mesh gateways in front of a datacenter; `None` if its instances are called directly.
+fn gateways(snapshot: &Snapshot<'_>, mode: &str, datacenter: &str) -> Option<InputKey> {
+    let own = &snapshot.proxy.datacenter;
+    match mode {
+        "local" if datacenter != own => Some(InputKey::Gateways { datacenter: own.clone() }),
+        "remote" if datacenter != own => Some(InputKey::Gateways { datacenter: datacenter.to_owned() }),
+        _ => None,
+    }
+}
+
+/// The inputs of a target. A gateway is healthy whatever is behind it, so a failover also needs the instances there.
+struct TargetInputs {
+    gateways: Option<InputKey>,
+    instances: Option<InputKey>,
+    /// Instances behind terminating gateways.
+    outside: Option<InputKey>,
+}
+
+impl TargetInputs {
+    fn new(snapshot: &Snapshot<'_>, target: &ChainTarget, has_failover: bool) -> Self {
+        let (service, datacenter, filter) = (&target.service, &target.datacenter, &target.subset.filter);
+        let gateways = gateways(snapshot, &target.mesh_gateway.mode, datacenter);
+        let instances = (gateways.is_none() || has_failover).then(|| InputKey::instances(service, datacenter, filter));
+        let outside =
+            (instances.is_some() && (has_failover || !filter.is_empty())).then(|| InputKey::InstancesOutside {
+                service: service.clone(),
+                datacenter: datacenter.clone(),
+                filter: filter.clone(),
+            });
+        Self { gateways, instances, outside }
+    }
+
+    /// Returns the healthy instances of the target, or the mesh gateways in front of them.
+    fn endpoints(self, snapshot: &Snapshot<'_>, target: &ChainTarget) -> Vec<Endpoint> {
+        let read = |key: Option<&InputKey>| key.map(|key| snapshot.inputs.json(key)).unwrap_or_default();
+        let (is_remote, only_passing) = (target.datacenter != snapshot.proxy.datacenter, target.subset.only_passing);
+        let is_down = |rows: &Json| rows.is_array() && healthy(rows, is_remote, only_passing).is_empty();
+        let mut rows = read(self.instances.as_ref());
+        if let Some(rows) = rows.as_array_mut().filter(|_| is_down(&read(self.outside.as_ref()))) {
+            rows.retain(|row| row["Service"]["Kind"] != model::TERMINATING_GATEWAY);
+        }
+        match &self.gateways {
+            Some(_) if is_down(&rows) => Vec::new(),
+            Some(gateways) => gateway_endpoints(snapshot, gateways),
+            None => healthy(&rows, is_remote, only_passing),
+        }
+    }
+}
+
+/// Returns the healthy mesh gateways in an input. Those of this datacenter are called at their local address.
+fn gateway_endpoints(snapshot: &Snapshot<'_>, gateways: &InputKey) -> Vec<Endpoint> {
+    let is_remote = *gateways != InputKey::Gateways { datacenter: snapshot.proxy.datacenter.clone() };
+    healthy(&snapshot.inputs.json(gateways), is_remote, false)
+}
+
+/// Returns the healthy instances in a response of `/v1/health`.
+pub(crate) fn healthy(rows: &Json, is_remote: bool, only_passing: bool) -> Vec<Endpoint> {
     let rows = rows.as_array().into_iter().flatten().filter_map(|row| CheckServiceNode::deserialize(row).ok());
-    rows.filter_map(|row| endpoint(&row, is_remote, target.subset.only_passing)).collect()
+    rows.filter_map(|row| endpoint(&row, is_remote, only_passing)).collect()
 }
 
 fn endpoint(row: &CheckServiceNode, is_remote: bool, only_passing: bool) -> Option<Endpoint> {
@@ -209,41 +305,51 @@ fn endpoint(row: &CheckServiceNode, is_remote: bool, only_passing: bool) -> Opti
     Some(Endpoint { host: host.to_owned(), port, weight: weight.max(1) })
 }
 
+/// Returns the input with the mesh gateways in front of the result of a prepared query, if it is called through some.
+fn query_gateways(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<InputKey> {
+    query_cluster(upstream)?;
+    let result = snapshot.inputs.json(&upstream.input);
+    gateways(
+        snapshot,
+        &upstream.config.mesh_gateway.mode,
+        Some(text(&result, "Datacenter")).filter(|it| !it.is_empty())?,
+    )
+}
+
 /// Returns the instances that a prepared query has found.
-fn query_target<'s>(snapshot: &Snapshot<'_>, upstream: &'s Upstream) -> Option<TargetCluster<'s>> {
+fn query_target(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<TargetCluster> {
     let name = query_cluster(upstream)?;
     let result = snapshot.inputs.json(&upstream.input);
-    let datacenter = match text(&result, "Datacenter") {
-        "" => &snapshot.proxy.datacenter,
-        datacenter => datacenter,
-    };
+    let datacenter =
+        Some(text(&result, "Datacenter")).filter(|it| !it.is_empty()).unwrap_or(&snapshot.proxy.datacenter);
     let rows = list(&result, "Nodes").iter().filter_map(|row| CheckServiceNode::deserialize(row).ok());
-    let rows: Vec<CheckServiceNode> = rows.collect();
     let mut services: BTreeSet<String> =
-        rows.iter().filter_map(|row| row.service.mesh_destination()).map(|service| service.to_string()).collect();
+        rows.filter_map(|row| row.service.mesh_destination()).map(|service| service.to_string()).collect();
     // Envoy accepts any certificate if the list is empty, as it would be for a service behind a terminating gateway.
     services.insert(text(&result, "Service").to_owned());
-    let is_remote = datacenter != snapshot.proxy.datacenter;
+    let uris: Vec<String> = services.iter().map(|service| snapshot.uri(service, datacenter)).collect();
+    let instances = healthy(&result["Nodes"], datacenter != snapshot.proxy.datacenter, false);
+    let gateways = query_gateways(snapshot, upstream).filter(|_| !instances.is_empty());
+    let timeout = Some(upstream.config.connect_timeout_ms).filter(|timeout| *timeout > 0);
     Some(TargetCluster {
-        server_name: name.clone(),
         name,
-        upstream,
-        protocol: "tcp",
-        connect_timeout: LOCAL_CONNECT_TIMEOUT,
-        load_balancer: &Json::Null,
-        uris: services.iter().map(|service| uri(snapshot, service, datacenter)).collect(),
-        endpoints: rows.iter().filter_map(|row| endpoint(row, is_remote, false)).collect(),
+        config: upstream.config.clone(),
+        protocol: upstream.config.protocol.clone(),
+        connect_timeout: timeout.map_or_else(|| CONNECT_TIMEOUT.to_owned(), milliseconds),
+        tls: outbound_tls(&snapshot.mesh, &snapshot.server_name("", text(&result, "Service"), datacenter), &uris),
+        endpoints: gateways.map_or(instances, |gateways| gateway_endpoints(snapshot, &gateways)),
+        ..TargetCluster::default()
     })
 }
 
-impl TargetCluster<'_> {
+impl TargetCluster {
     /// Returns whether an instance has a host name, which Envoy resolves itself. Such endpoints cannot be sent separately.
     fn has_host_names(&self) -> bool {
         self.endpoints.iter().any(|endpoint| endpoint.host.parse::<IpAddr>().is_err())
     }
 }
 
-fn load_assignment(cluster: &TargetCluster<'_>) -> Json {
+fn load_assignment(cluster: &TargetCluster) -> Json {
     let endpoint = |endpoint: &Endpoint| {
         let address = address(&endpoint.host, endpoint.port);
         json!({"endpoint": {"address": address}, "health_status": "HEALTHY", "load_balancing_weight": endpoint.weight})
@@ -252,25 +358,32 @@ fn load_assignment(cluster: &TargetCluster<'_>) -> Json {
     json!({"cluster_name": cluster.name, "endpoints": [{"lb_endpoints": endpoints}]})
 }
 
-fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster<'_>) -> Json {
+fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster) -> Json {
+    let TargetCluster { name, config, protocol, connect_timeout, load_balancer, tls, options, endpoints } = target;
     let mut cluster = json!({
-        "name": target.name,
-        "connect_timeout": target.connect_timeout,
+        "name": name,
+        "connect_timeout": connect_timeout,
         // Without a healthy instance, requests fail or go to the next target; unhealthy instances are never tried.
         "common_lb_config": {"healthy_panic_threshold": {"value": 0.0}},
-        "circuit_breakers": limits(&setting(&target.upstream.config, "limits")),
-        "outlier_detection": outlier_detection(&setting(&target.upstream.config, "passive_health_check")),
-        "transport_socket": outbound_tls(&snapshot.mesh, &target.server_name, &target.uris),
+        "circuit_breakers": limits(&config.limits),
+        "outlier_detection": config.passive_health_check.as_ref().map_or_else(|| json!({}), outlier_detection),
+        "transport_socket": tls,
+        "upstream_connection_options": options,
     });
     if target.has_host_names() {
-        cluster["type"] = "STRICT_DNS".into();
+        // Envoy takes only one name for a logical cluster.
+        let is_logical =
+            snapshot.config.envoy_dns_discovery_type == Some(DnsDiscovery::LogicalDns) && endpoints.len() == 1;
+        cluster["type"] = if is_logical { "LOGICAL_DNS" } else { "STRICT_DNS" }.into();
+        cluster["dns_lookup_family"] = "V4_PREFERRED".into();
         cluster["load_assignment"] = load_assignment(target);
     } else {
         cluster["type"] = "EDS".into();
         cluster["eds_cluster_config"] = json!({"eds_config": this_stream()});
     }
-    add_load_balancer(&mut cluster, target.load_balancer);
-    with_protocol(cluster, target.protocol)
+    add_load_balancer(&mut cluster, load_balancer);
+    let cluster = with_protocol(cluster, protocol);
+    config.envoy_cluster_json.as_ref().map(|own| overrides::cluster(&own.0, &cluster)).unwrap_or(cluster)
 }
 
 fn add_load_balancer(cluster: &mut Json, settings: &Json) {
@@ -296,26 +409,40 @@ fn add_load_balancer(cluster: &mut Json, settings: &Json) {
     }
 }
 
-fn limits(limits: &Json) -> Json {
-    if limits.is_null() {
-        return Json::Null;
+/// Returns the circuit breakers of a cluster; null without limits.
+pub(crate) fn limits(limits: &Limits) -> Json {
+    let Limits { max_connections, max_pending_requests, max_concurrent_requests } = limits;
+    let given = |limit: &Option<i64>| limit.filter(|limit| *limit >= 0).map(|limit| limit.min(u32::MAX.into()));
+    match [max_connections, max_pending_requests, max_concurrent_requests].map(given) {
+        [None, None, None] => Json::Null,
+        [connections, pending, requests] => json!({"thresholds": [
+            {"max_connections": connections, "max_pending_requests": pending, "max_requests": requests},
+        ]}),
     }
-    let given = |name: &str| limit(limits, name).or_else(|| setting(limits, name).as_u64());
-    json!({"thresholds": [{
-        "max_connections": given("max_connections"),
-        "max_pending_requests": given("max_pending_requests"),
-        "max_requests": given("max_concurrent_requests"),
-    }]})
 }
 
-/// Returns when an instance that causes errors is left out. It is on without settings.
-fn outlier_detection(settings: &Json) -> Json {
+/// Returns when an instance that causes errors is left out.
+fn outlier_detection(check: &PassiveHealthCheck) -> Json {
+    let PassiveHealthCheck {
+        interval,
+        max_failures,
+        consecutive_5xx,
+        enforcing_consecutive_5xx,
+        consecutive_gateway_failure,
+        enforcing_consecutive_gateway_failure,
+        max_ejection_percent,
+        base_ejection_time,
+    } = check;
     json!({
-        "interval": duration(&setting(settings, "interval")),
-        "consecutive_5xx": setting(settings, "max_failures"),
-        "enforcing_consecutive_5xx": setting(settings, "enforcing_consecutive_5xx"),
-        "max_ejection_percent": setting(settings, "max_ejection_percent"),
-        "base_ejection_time": duration(&setting(settings, "base_ejection_time")),
+        "interval": interval.given(),
+        "consecutive_5xx": consecutive_5xx.or(Some(*max_failures)).filter(|failures| *failures > 0),
+        "enforcing_consecutive_5xx": enforcing_consecutive_5xx,
+        "consecutive_gateway_failure": consecutive_gateway_failure,
+        "enforcing_consecutive_gateway_failure": enforcing_consecutive_gateway_failure,
+        "max_ejection_percent": max_ejection_percent,
+        // With Envoy's default of 10 percent, a service with fewer than ten instances would never lose one.
+        "always_eject_one_host": *max_ejection_percent != Some(0),
+        "base_ejection_time": base_ejection_time.given(),
     })
 }
 

@@ -1,7 +1,7 @@
 //! Encodes Envoy's configuration from JSON to protobuf.
 //!
-//! Resources are written as JSON in the form that Envoy's documentation uses. `messages.txt` lists the messages and fields that
-//! Concord sends, with their numbers. So the crate needs no generated types, and the JSON can be shown to people as it is.
+//! Resources are written as JSON in the form that Envoy's documentation uses. `messages.txt` lists their messages and fields with
+//! their numbers; `messages.py` generates it. So the crate needs no generated types, and the JSON can be shown to people as it is.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -11,6 +11,9 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 
 /// Prefix of the type in an `Any`.
 pub const TYPE_PREFIX: &str = "type.googleapis.com/";
+
+/// Message for the JSON of any other message.
+const TYPED_STRUCT: &str = "xds.type.v3.TypedStruct";
 
 /// Largest nesting of messages.
 const DEPTH_MAX: usize = 64;
@@ -34,6 +37,7 @@ enum Shape {
 
 enum Kind {
     Text,
+    Bytes,
     Bool,
     Integer,
     Double,
@@ -83,6 +87,7 @@ fn parse(text: &'static str) -> HashMap<&'static str, Vec<Field>> {
         };
         let kind = match words.nth(usize::from(shape != Shape::One)).unwrap_or_default() {
             "string" => Kind::Text,
+            "bytes" => Kind::Bytes,
             "bool" => Kind::Bool,
             "uint32" | "uint64" | "int32" | "int64" => Kind::Integer,
             "double" => Kind::Double,
@@ -120,22 +125,22 @@ fn encode_at(message: &str, json: &Json, depth: usize) -> Result<Vec<u8>, Encode
     let object = json.as_object().ok_or_else(|| EncodeError::Value(message.to_owned()))?;
     for (name, value) in object.iter().filter(|(_, value)| !value.is_null()) {
         let field = fields.iter().find(|field| field.name == name);
+        let field = field.or_else(|| fields.iter().find(|field| is_camel_case_of(field.name, name)));
         let unknown = || EncodeError::Field { message: message.to_owned(), field: name.clone() };
         let field = field.ok_or_else(unknown)?;
         let wrong = || EncodeError::Value(format!("{message}.{name}"));
         match field.shape {
-            Shape::One => encode_value(field, value, depth, &mut out)?,
+            Shape::One => encode_value(field, field.number, value, depth, &mut out)?,
             Shape::Repeated => {
                 for value in value.as_array().ok_or_else(wrong)? {
-                    encode_value(field, value, depth, &mut out)?;
+                    encode_value(field, field.number, value, depth, &mut out)?;
                 }
             }
             Shape::Map => {
                 for (key, value) in value.as_object().ok_or_else(wrong)? {
-                    let Kind::Message(message) = field.kind else { return Err(wrong()) };
                     let mut entry = Vec::new();
                     put_bytes(1, key.as_bytes(), &mut entry);
-                    put_bytes(2, &encode_at(message, value, depth + 1)?, &mut entry);
+                    encode_value(field, 2, value, depth, &mut entry)?;
                     put_bytes(field.number, &entry, &mut out);
                 }
             }
@@ -144,18 +149,32 @@ fn encode_at(message: &str, json: &Json, depth: usize) -> Result<Vec<u8>, Encode
     Ok(out)
 }
 
-fn encode_value(field: &Field, value: &Json, depth: usize, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+/// Returns whether `given` is the other name that the JSON of protobuf has for a field.
+fn is_camel_case_of(field: &str, given: &str) -> bool {
+    let mut words = field.split('_');
+    let first = words.next().unwrap_or_default().chars();
+    let capitalized = |word: &str| {
+        word.chars().enumerate().map(|(at, c)| if at == 0 { c.to_ascii_uppercase() } else { c }).collect::<Vec<_>>()
+    };
+    first.chain(words.flat_map(capitalized)).eq(given.chars())
+}
+
+fn encode_value(field: &Field, number: u32, value: &Json, depth: usize, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     let wrong = || EncodeError::Value(format!("{}: {value}", field.name));
     match &field.kind {
-        Kind::Text => put_bytes(field.number, value.as_str().ok_or_else(wrong)?.as_bytes(), out),
-        Kind::Bool => put_integer(field.number, value.as_bool().ok_or_else(wrong)?.into(), out),
-        Kind::Integer => put_integer(field.number, integer(value).ok_or_else(wrong)?, out),
-        Kind::Double => put_double(field.number, value.as_f64().ok_or_else(wrong)?, out),
-        Kind::Enum(values) => {
-            let known = values.iter().find(|(name, _)| value == name).map(|(_, number)| *number);
-            put_integer(field.number, known.or_else(|| value.as_u64()).ok_or_else(wrong)?, out);
+        Kind::Text => put_bytes(number, value.as_str().ok_or_else(wrong)?.as_bytes(), out),
+        Kind::Bytes => {
+            put_bytes(number, &value.as_str().and_then(|text| model::decode_base64(text).ok()).ok_or_else(wrong)?, out);
         }
-        Kind::Message(message) => put_bytes(field.number, &encode_at(message, value, depth + 1)?, out),
+        Kind::Bool => put_integer(number, value.as_bool().ok_or_else(wrong)?.into(), out),
+        Kind::Integer => put_integer(number, integer(value).ok_or_else(wrong)?, out),
+        Kind::Double => put_double(number, value.as_f64().ok_or_else(wrong)?, out),
+        Kind::Enum(values) => {
+            let given = value.as_str().unwrap_or_default();
+            let known = values.iter().find(|(name, _)| name.eq_ignore_ascii_case(given)).map(|(_, number)| *number);
+            put_integer(number, known.or_else(|| value.as_u64()).ok_or_else(wrong)?, out);
+        }
+        Kind::Message(message) => put_bytes(number, &encode_at(message, value, depth + 1)?, out),
     }
     Ok(())
 }
@@ -171,6 +190,11 @@ fn well_known_message(name: &str, json: &Json, depth: usize, out: &mut Vec<u8>) 
             let message = url.strip_prefix(TYPE_PREFIX).ok_or_else(wrong)?;
             let fields = object.iter().filter(|(name, _)| *name != "@type");
             let fields = Json::Object(fields.map(|(name, value)| (name.clone(), value.clone())).collect());
+            if !MESSAGES.contains_key(message) {
+                // Envoy converts it.
+                let wrapped = crate::envoy::any(TYPED_STRUCT, serde_json::json!({"type_url": url, "value": fields}));
+                return well_known_message(name, &wrapped, depth, out);
+            }
             put_bytes(1, url.as_bytes(), out);
             put_bytes(2, &encode_at(message, &fields, depth + 1)?, out);
         }
@@ -179,6 +203,8 @@ fn well_known_message(name: &str, json: &Json, depth: usize, out: &mut Vec<u8>) 
             put_integer(1, duration.as_secs(), out);
             put_integer(2, duration.subsec_nanos().into(), out);
         }
+        "Empty" => {}
+        "DoubleValue" => put_double(1, json.as_f64().ok_or_else(wrong)?, out),
         "BoolValue" => put_integer(1, json.as_bool().ok_or_else(wrong)?.into(), out),
         "UInt32Value" | "UInt64Value" => put_integer(1, integer(json).ok_or_else(wrong)?, out),
         "Struct" => {
@@ -217,10 +243,10 @@ fn dynamic_value(json: &Json, depth: usize) -> Result<Vec<u8>, EncodeError> {
     Ok(out)
 }
 
-/// Reads a whole number, also one that was written with a fraction of zero.
+/// Reads a whole number, also one that was written as text or with a fraction of zero.
 fn integer(json: &Json) -> Option<u64> {
     let whole = json.as_f64().filter(|number| number.fract() == 0.0 && (0.0..9e15).contains(number));
-    json.as_u64().or_else(|| whole.map(|number| number as u64))
+    json.as_u64().or_else(|| whole.map(|number| number as u64)).or_else(|| json.as_str()?.parse().ok())
 }
 
 fn put_integer(number: u32, value: u64, out: &mut Vec<u8>) {

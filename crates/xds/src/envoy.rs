@@ -29,12 +29,28 @@ pub(crate) fn this_stream() -> Json {
     json!({"ads": {}, "resource_api_version": "V3"})
 }
 
-/// Returns an address. A `host` with a slash is the path of a Unix socket.
+/// Returns a TCP address.
 pub(crate) fn address(host: &str, port: i64) -> Json {
-    if host.starts_with('/') {
-        return json!({"pipe": {"path": host}});
-    }
     json!({"socket_address": {"address": host, "port_value": port}})
+}
+
+/// Returns the address of a Unix socket. Its path may be relative to the working directory of Envoy.
+pub(crate) fn pipe(path: &str) -> Json {
+    json!({"pipe": {"path": path}})
+}
+
+/// Returns the condition of an access rule that needs all of these conditions.
+pub(crate) fn all_of(mut rules: Vec<Json>) -> Json {
+    match rules.len() {
+        0 => json!({"any": true}),
+        1 => rules.remove(0),
+        _ => json!({"and_rules": {"rules": rules}}),
+    }
+}
+
+/// Returns the condition of an access rule that needs one of these conditions, of which there is at least one.
+pub(crate) fn any_of(mut rules: Vec<Json>) -> Json {
+    if rules.len() == 1 { rules.remove(0) } else { json!({"or_rules": {"rules": rules}}) }
 }
 
 /// Returns a filter whose settings are a resource of their own, so that they change without the listener.
@@ -60,7 +76,7 @@ pub(crate) fn inbound_tls(mesh: &Json, leaf: &str) -> Json {
 pub(crate) fn server_tls(tls: &ServerTls, is_http: bool) -> Json {
     let common = json!({
         "tls_params": tls.parameters,
-        "tls_certificate_sds_secret_configs": tls.certificates.iter().map(|name| secret(name)).collect::<Vec<_>>(),
+        "tls_certificate_sds_secret_configs": tls.certificates,
         "alpn_protocols": if is_http { json!(["h2", "http/1.1"]) } else { json!([]) },
     });
     let message = "envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext";
@@ -107,7 +123,8 @@ pub(crate) fn outbound_tls(mesh: &Json, server_name: &str, uris: &[String]) -> J
     extension("tls", message, json!({"common_tls_context": common, "sni": server_name}))
 }
 
-fn secret(name: &str) -> Json {
+/// Returns the reference to a secret that the agent sends.
+pub(crate) fn secret(name: &str) -> Json {
     json!({"name": name, "sds_config": this_stream()})
 }
 

@@ -1,37 +1,45 @@
-//! Additional HTTP filters (`EnvoyExtensions`). Envoy itself converts their settings from JSON.
+//! Additional filters (`EnvoyExtensions`).
 
 use model::Json;
-use model::protection::{Direction, Enforcer, Extension, ExtensionKind, limit, setting};
+use model::protection::{Direction, Extension, ExtensionKind, decode, limit, setting};
 use serde_json::json;
 
-use crate::encode::TYPE_PREFIX;
+use crate::authorization;
 use crate::envoy::extension;
+use crate::snapshot::Snapshot;
 
-/// Returns the filters of the extensions for a direction.
-pub(crate) fn http_filters(enforcer: &Enforcer<'_>, direction: Direction) -> Vec<Json> {
-    enforcer.extensions(direction).filter_map(|extension| http_filter(&extension)).collect()
+/// Returns the filters for requests in a direction, of a proxy with these settings.
+pub(crate) fn http_filters(snapshot: &Snapshot<'_>, settings: &Json, direction: Direction) -> Vec<Json> {
+    snapshot.enforcer(settings).extensions(direction).filter_map(|added| http_filter(snapshot, &added)).collect()
 }
 
-fn http_filter(added: &Extension) -> Option<Json> {
-    let (name, message, settings) = match added.kind {
+/// Returns the filters for connections without requests.
+pub(crate) fn network_filters(snapshot: &Snapshot<'_>, settings: &Json, direction: Direction) -> Vec<Json> {
+    let filter = |added: Extension| authorization::network_filter(snapshot, &authorization::of(&added)?);
+    snapshot.enforcer(settings).extensions(direction).filter_map(filter).collect()
+}
+
+fn http_filter(snapshot: &Snapshot<'_>, added: &Extension) -> Option<Json> {
+    match added.kind {
         ExtensionKind::Lua => {
             let code = json!({"inline_string": setting(&added.arguments, "Script").as_str().unwrap_or_default()});
-            ("lua", "envoy.extensions.filters.http.lua.v3.Lua", json!({"default_source_code": code}))
+            Some(extension("lua", "envoy.extensions.filters.http.lua.v3.Lua", json!({"default_source_code": code})))
         }
         ExtensionKind::RateLimit => {
             let message = "envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit";
-            ("local_ratelimit", message, rate_limit(&added.arguments))
+            Some(extension("local_ratelimit", message, rate_limit(&added.arguments)))
+        }
+        ExtensionKind::GrpcAuthorization | ExtensionKind::HttpAuthorization => {
+            Some(authorization::http_filter(snapshot, &authorization::of(added)?))
         }
         // The traffic of an unsupported one is denied.
-        ExtensionKind::Dispensable | ExtensionKind::Unsupported => return None,
-    };
-    let settings = json!({"type_url": format!("{TYPE_PREFIX}{message}"), "value": settings});
-    Some(extension(name, "xds.type.v3.TypedStruct", settings))
+        ExtensionKind::Dispensable | ExtensionKind::Unsupported => None,
+    }
 }
 
 fn rate_limit(arguments: &Json) -> Json {
     let percent =
-        |name: &str| json!({"default_value": {"numerator": setting(arguments, name).as_u64().unwrap_or(100)}});
+        |name: &str| json!({"default_value": {"numerator": decode::<u32>(&setting(arguments, name)).unwrap_or(100)}});
     json!({
         "stat_prefix": "rate_limit",
         "token_bucket": {

@@ -1,12 +1,19 @@
 //! Gateways into the mesh. The entries `ingress-gateway` and `api-gateway` describe the same in two ways: listeners for callers
 //! outside of the mesh, and the services behind them.
 
-use model::{API_GATEWAY, EntryKind, INGRESS_GATEWAY, Json, TERMINATING_GATEWAY};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use model::protection::decode;
+use model::{ChainSubset, EntryKind, Json};
+use serde::Deserialize;
 use serde_json::json;
 
+use crate::clusters::{CONNECT_TIMEOUT, Endpoint, TargetCluster};
 use crate::envoy::text;
 use crate::inputs::InputKey;
-use crate::snapshot::{Proxy, Snapshot, setting};
+use crate::settings::{BindAddress, GoDuration, milliseconds};
+use crate::snapshot::{Role, Snapshot, setting};
 use crate::{api_gateway, ingress_gateway};
 
 /// A listener for callers outside of the mesh.
@@ -29,8 +36,8 @@ pub(crate) struct GatewayListener {
 /// Destination of the connections or requests of a listener.
 #[derive(Debug)]
 pub(crate) enum Traffic {
-    /// Requests go to one of these virtual hosts of Envoy.
-    Requests(Vec<Json>),
+    /// Requests pass these filters, and go to one of these virtual hosts of Envoy.
+    Requests { guards: Vec<Json>, hosts: Vec<Json> },
     /// Connections go to this service.
     Connections(String),
 }
@@ -38,8 +45,8 @@ pub(crate) enum Traffic {
 /// TLS settings of a listener.
 #[derive(Debug)]
 pub(crate) struct ServerTls {
-    /// Names of the secrets with its certificates.
-    pub certificates: Vec<String>,
+    /// References to the secrets with its certificates.
+    pub certificates: Vec<Json>,
     /// Versions and cipher suites, in Envoy's form.
     pub parameters: Json,
 }
@@ -69,45 +76,97 @@ impl Destination {
     }
 }
 
-/// Returns the kind of the entry that describes a gateway; `None` for sidecar proxies.
-pub(crate) fn entry_kind(proxy: &Proxy) -> Option<EntryKind> {
-    match proxy.service.kind.as_str() {
-        INGRESS_GATEWAY => Some(EntryKind::IngressGateway),
-        API_GATEWAY => Some(EntryKind::ApiGateway),
-        TERMINATING_GATEWAY => Some(EntryKind::TerminatingGateway),
-        _ => None,
-    }
+/// `SDS` of a gateway: a certificate that Envoy gets from another server.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct CertificateService {
+    cluster_name: Option<String>,
+    cert_resource: Option<String>,
 }
 
-/// Returns the inputs that describe a gateway.
-pub(crate) fn inputs(proxy: &Proxy, kind: EntryKind) -> Vec<InputKey> {
-    let entry = InputKey::ConfigEntry { kind, name: proxy.service.service.to_string() };
-    let routes = [EntryKind::HttpRoute, EntryKind::TcpRoute].map(|kind| InputKey::ConfigEntries { kind });
-    match kind {
-        EntryKind::ApiGateway => [entry].into_iter().chain(routes).collect(),
-        _ => vec![entry, InputKey::GatewayServices],
+/// Returns the reference to the secret in the `SDS` of these `TLS` blocks; `None` if they have none. For each of its fields,
+/// the first block that sets it decides.
+pub(crate) fn external_certificate(blocks: &[&Json]) -> Result<Option<Json>, &'static str> {
+    let (mut cluster, mut resource) = (None, None);
+    for block in blocks {
+        let CertificateService { cluster_name, cert_resource } = decode(&block["SDS"]).map_err(|_| "TLS.SDS")?;
+        (cluster, resource) = (cluster.or(cluster_name), resource.or(cert_resource));
     }
-}
-
-/// Returns the services behind a gateway.
-pub(crate) fn destinations(snapshot: &Snapshot<'_>, kind: EntryKind) -> Vec<Destination> {
-    let mut found: Vec<Destination> = match kind {
-        EntryKind::ApiGateway => api_gateway::destinations(snapshot),
-        EntryKind::TerminatingGateway => Vec::new(),
-        _ => ingress_gateway::destinations(snapshot),
+    let (cluster, name) = match (cluster, resource) {
+        (Some(cluster), Some(name)) => (cluster, name),
+        _ if blocks.iter().all(|block| block["SDS"].is_null()) => return Ok(None),
+        _ => return Err("TLS.SDS without ClusterName or CertResource"),
     };
-    let mut names = std::collections::BTreeSet::new();
-    found.retain(|destination| names.insert(destination.service.clone()));
-    found
+    let services = json!([{"envoy_grpc": {"cluster_name": cluster}}]);
+    let source = json!({"api_type": "GRPC", "transport_api_version": "V3", "grpc_services": services});
+    Ok(Some(json!({"name": name, "sds_config": {"api_config_source": source, "resource_api_version": "V3"}})))
 }
 
-/// Returns the listeners of a gateway; none for sidecar proxies.
+/// The part of a `service-resolver` entry that applies at the destination, in a mesh or terminating gateway.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Resolver {
+    connect_timeout: GoDuration,
+    pub request_timeout: GoDuration,
+    subsets: BTreeMap<String, ChainSubset>,
+    pub load_balancer: Json,
+}
+
+impl Resolver {
+    pub(crate) fn read(entry: &Json) -> Self {
+        decode(entry).unwrap_or_default()
+    }
+
+    /// Returns the subsets by name, after that of all instances, whose name is empty.
+    pub(crate) fn all_subsets(&self) -> impl Iterator<Item = (&str, ChainSubset)> {
+        let named = self.subsets.iter().map(|(name, subset)| (name.as_str(), subset.clone()));
+        std::iter::once(("", ChainSubset::default())).chain(named)
+    }
+
+    /// Returns a cluster without TLS.
+    pub(crate) fn cluster(&self, snapshot: &Snapshot<'_>, name: String, endpoints: Vec<Endpoint>) -> TargetCluster {
+        let of_gateway = Some(snapshot.config.connect_timeout_ms).filter(|timeout| *timeout > 0).map(milliseconds);
+        let connect_timeout = self.connect_timeout.given().or(of_gateway).unwrap_or_else(|| CONNECT_TIMEOUT.to_owned());
+        let load_balancer = self.load_balancer.clone();
+        TargetCluster { name, connect_timeout, load_balancer, endpoints, ..TargetCluster::default() }
+    }
+}
+
+/// Returns the addresses on which a gateway listens; all with `port` if a listener has its own.
+pub(crate) fn bind_addresses(snapshot: &Snapshot<'_>, port: Option<i64>) -> BTreeSet<(String, i64)> {
+    let (config, mut all) = (&snapshot.config, Vec::new());
+    if !config.envoy_gateway_no_default_bind {
+        all.push((snapshot.bind_host(), 0));
+    }
+    if config.envoy_gateway_bind_tagged_addresses {
+        all.extend(snapshot.proxy.service.tagged_addresses.values().map(|it| (it.address.clone(), it.port)));
+    }
+    let named = config.envoy_gateway_bind_addresses.values();
+    all.extend(
+        named.map(|BindAddress { address, port }| {
+            (if address.is_empty() { "0.0.0.0" } else { address }.to_owned(), *port)
+        }),
+    );
+    let with_port =
+        |(host, own): (String, i64)| (host, port.unwrap_or(if own > 0 { own } else { snapshot.bind_port() }));
+    all.into_iter().filter(|(host, _)| host.parse::<IpAddr>().is_ok()).map(with_port).collect()
+}
+
+/// Returns the services behind a gateway into the mesh; none for other proxies.
+pub(crate) fn destinations(snapshot: &Snapshot<'_>) -> Vec<Destination> {
+    match snapshot.role {
+        Role::ApiGateway => api_gateway::destinations(snapshot),
+        Role::IngressGateway => ingress_gateway::destinations(snapshot),
+        Role::Sidecar | Role::TerminatingGateway | Role::MeshGateway => Vec::new(),
+    }
+}
+
+/// Returns the listeners of a gateway into the mesh; none for other proxies.
 pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
-    match entry_kind(snapshot.proxy) {
-        Some(EntryKind::ApiGateway) => api_gateway::listeners(snapshot),
-        Some(EntryKind::TerminatingGateway) => Vec::new(),
-        Some(_) => ingress_gateway::listeners(snapshot),
-        None => Vec::new(),
+    match snapshot.role {
+        Role::ApiGateway => api_gateway::listeners(snapshot),
+        Role::IngressGateway => ingress_gateway::listeners(snapshot),
+        Role::Sidecar | Role::TerminatingGateway | Role::MeshGateway => Vec::new(),
     }
 }
 
@@ -118,15 +177,12 @@ pub(crate) fn entry(snapshot: &Snapshot<'_>, kind: EntryKind) -> Json {
 
 /// Returns the host names that the certificate of the gateway's service must have.
 pub(crate) fn host_names(snapshot: &Snapshot<'_>) -> Vec<String> {
-    match entry_kind(snapshot.proxy) {
-        Some(EntryKind::IngressGateway) => ingress_gateway::host_names(snapshot),
-        _ => Vec::new(),
-    }
+    if snapshot.role == Role::IngressGateway { ingress_gateway::host_names(snapshot) } else { Vec::new() }
 }
 
 /// Returns the config entries with certificates that the listeners use, by the names of their secrets.
 pub(crate) fn certificates(snapshot: &Snapshot<'_>) -> Vec<(String, InputKey)> {
-    let Some(EntryKind::ApiGateway) = entry_kind(snapshot.proxy) else { return Vec::new() };
+    let Role::ApiGateway = snapshot.role else { return Vec::new() };
     let names = api_gateway::certificates(&entry(snapshot, EntryKind::ApiGateway));
     names.into_iter().map(|(kind, name)| (secret_name(kind, &name), InputKey::ConfigEntry { kind, name })).collect()
 }

@@ -1,10 +1,12 @@
 //! Listeners of `ingress-gateway` entries: each service has its own host names, and its own routes apply.
 
+use std::collections::BTreeSet;
+
 use model::{EntryKind, GatewayLink, Json};
 use serde::Deserialize as _;
 use serde_json::json;
 
-use crate::envoy::{LEAF, list, text, tls_parameters};
+use crate::envoy::{LEAF, list, secret, text, tls_parameters};
 use crate::gateway::{self, Destination, GatewayListener, ServerTls, Traffic};
 use crate::inputs::InputKey;
 use crate::routes;
@@ -39,27 +41,62 @@ pub(crate) fn destinations(snapshot: &Snapshot<'_>) -> Vec<Destination> {
 
 pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
     let (entry, links) = (gateway::entry(snapshot, EntryKind::IngressGateway), links(snapshot));
-    let listener = |settings: &Json| {
-        let port = settings["Port"].as_i64()?;
-        let mut behind = links.iter().filter(|link| link.port == port);
-        let traffic = match is_http(text(settings, "Protocol")) {
-            true => Traffic::Requests(behind.filter_map(|link| virtual_host(snapshot, settings, link)).collect()),
-            false => Traffic::Connections(behind.next()?.service.name.clone()),
-        };
-        let blocks = [&settings["TLS"], &entry["TLS"]];
-        let tls = ServerTls { certificates: vec![LEAF.to_owned()], parameters: tls_parameters(&blocks) };
-        let tls = blocks.iter().any(|tls| tls["Enabled"] == true).then_some(tls);
-        let mut all = list(settings, "Services").iter().map(|service| &service["TLS"]).chain(blocks);
-        let blocked_by = all.any(|tls| !tls["SDS"].is_null()).then_some("TLS.SDS");
-        let (name, host_names) = (port.to_string(), Vec::new());
-        Some(GatewayListener { name, port, host_names, tls, traffic, headers_kb_max: None, blocked_by })
+    let mut all = Vec::new();
+    for settings in list(&entry, "Listeners") {
+        let Some(port) = settings["Port"].as_i64() else { continue };
+        // A service with its own certificate is only reachable with that certificate.
+        let has_own = |link: &&GatewayLink| !self::settings(settings, &link.service.name)["TLS"]["SDS"].is_null();
+        let (separate, shared): (Vec<_>, Vec<_>) = links.iter().filter(|link| link.port == port).partition(has_own);
+        if !shared.is_empty() || separate.is_empty() {
+            all.extend(listener(snapshot, &entry, settings, &shared, &Json::Null));
+        }
+        for link in separate {
+            let own = &self::settings(settings, &link.service.name)["TLS"];
+            let Some(mut found) = listener(snapshot, &entry, settings, &[link], own) else { continue };
+            found.name = format!("{port}_{}", link.service.name);
+            found.host_names = hosts(link).filter(|host| *host != WILDCARD).map(str::to_owned).collect();
+            if found.host_names.is_empty() && list(settings, "Services").len() > 1 {
+                found.blocked_by = Some("TLS.SDS of a service without Hosts");
+            }
+            all.push(found);
+        }
+    }
+    all
+}
+
+/// Returns a listener for some of the services in its settings. `own_tls` is the block of such a service.
+fn listener(
+    snapshot: &Snapshot<'_>,
+    entry: &Json,
+    settings: &Json,
+    links: &[&GatewayLink],
+    own_tls: &Json,
+) -> Option<GatewayListener> {
+    let port = settings["Port"].as_i64()?;
+    let traffic = if is_http(text(settings, "Protocol")) {
+        let hosts = links.iter().filter_map(|link| virtual_host(snapshot, settings, link)).collect();
+        Traffic::Requests { guards: Vec::new(), hosts }
+    } else {
+        Traffic::Connections(links.first()?.service.name.clone())
     };
-    list(&entry, "Listeners").iter().filter_map(listener).collect()
+    let blocks = [own_tls, &settings["TLS"], &entry["TLS"]];
+    let external = gateway::external_certificate(&blocks);
+    let blocked_by = external.as_ref().err().copied();
+    let of_mesh = || blocks.iter().any(|tls| tls["Enabled"] == true).then(|| secret(LEAF));
+    let certificate = external.ok().flatten().or_else(of_mesh);
+    let tls = certificate.map(|it| ServerTls { certificates: vec![it], parameters: tls_parameters(&blocks) });
+    let (name, host_names) = (port.to_string(), Vec::new());
+    Some(GatewayListener { name, port, host_names, tls, traffic, headers_kb_max: None, blocked_by })
+}
+
+/// Returns the `Hosts` of a service without their ports, each once.
+fn hosts(link: &GatewayLink) -> impl Iterator<Item = &str> {
+    link.hosts.iter().filter_map(|host| host.split(':').next()).collect::<BTreeSet<_>>().into_iter()
 }
 
 fn virtual_host(snapshot: &Snapshot<'_>, listener: &Json, link: &GatewayLink) -> Option<Json> {
     let service = &link.service.name;
-    let chain = snapshot.upstreams.iter().find(|upstream| upstream.id == *service)?.chain.as_ref()?;
+    let chain = snapshot.chain_of(service)?;
     let mut host = json!({"name": service, "domains": domains(link), "routes": routes::routes_of(chain)?});
     routes::add_header_changes(&mut host, settings(listener, service));
     Some(host)

@@ -66,15 +66,41 @@ pub enum InputKey {
     InstancesOutside {
         /// Name of the service.
         service: String,
+        /// Datacenter.
+        datacenter: String,
+        /// Filter expression of the subset.
+        filter: String,
+    },
+    /// Services that are neither proxies nor gateways (`/v1/catalog/services`).
+    ServiceNames,
+    /// Names of all datacenters.
+    Datacenters,
+    /// Intentions with the proxy's service as their source.
+    IntentionsFrom,
+    /// Local instances of a service in the mesh, by whose addresses a transparent proxy recognizes it.
+    Addresses {
+        /// Name of the service.
+        service: String,
     },
     /// Result of a prepared query.
     PreparedQuery {
         /// Name of the query.
         name: String,
+        /// Datacenter that executes it.
+        datacenter: String,
     },
 }
 
 impl InputKey {
+    /// Returns the input with the instances of a subset. A terminating gateway stands for all subsets of its services.
+    pub(crate) fn instances(service: &str, datacenter: &str, filter: &str) -> Self {
+        let filter = match filter {
+            "" => String::new(),
+            filter => format!("({filter}) or Service.Kind == {:?}", model::TERMINATING_GATEWAY),
+        };
+        Self::Instances { service: service.to_owned(), datacenter: datacenter.to_owned(), filter }
+    }
+
     /// Returns whether a proxy keeps its configuration until the servers have answered for this input. The others concern
     /// one destination or certificate, whose failure must not block the rest.
     #[must_use]
@@ -87,6 +113,7 @@ impl InputKey {
             | Self::ProxyDefaults
             | Self::ConfigEntry { .. }
             | Self::ConfigEntries { .. }
+            | Self::ServiceNames
             | Self::GatewayServices => true,
             Self::Leaf { .. }
             | Self::LeafOf { .. }
@@ -94,6 +121,9 @@ impl InputKey {
             | Self::Instances { .. }
             | Self::InstancesOutside { .. }
             | Self::Gateways { .. }
+            | Self::Datacenters
+            | Self::IntentionsFrom
+            | Self::Addresses { .. }
             | Self::PreparedQuery { .. } => false,
         }
     }

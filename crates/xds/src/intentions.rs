@@ -6,12 +6,10 @@ use connect_ca::Identity;
 use model::{Intention, Json, WILDCARD};
 use serde_json::{Map, json};
 
-use crate::envoy::{any, list, literal_pattern, text};
+use crate::envoy::{all_of, any, any_of, list, literal_pattern, text};
+use crate::jwt;
+use crate::paths::{PathRule, traversal};
 
-/// Name of the filter for connections, and of the resource with its settings.
-pub(crate) const CONNECTIONS: &str = "intentions-tcp";
-/// Name of the filter for requests, and of the resource with its settings.
-pub(crate) const REQUESTS: &str = "intentions-http";
 /// Type of the filter for connections.
 pub(crate) const NETWORK_FILTER: &str = "envoy.extensions.filters.network.rbac.v3.RBAC";
 /// Type of the filter for requests.
@@ -19,6 +17,11 @@ pub(crate) const HTTP_FILTER: &str = "envoy.extensions.filters.http.rbac.v3.RBAC
 
 /// Permissions that are compared in one list. Each repeats the denials before it, so longer lists are split.
 const FLAT_PERMISSIONS_MAX: usize = 16;
+
+/// Returns the name of the filter for requests or connections, which is also that of the resource with its settings.
+pub(crate) fn filter_name(is_http: bool) -> &'static str {
+    if is_http { "intentions-http" } else { "intentions-tcp" }
+}
 
 /// Decision about a caller.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,19 +38,34 @@ pub(crate) struct Policy {
     callers: BTreeMap<String, Rule>,
     others: Rule,
     allows_by_default: bool,
+    /// Condition on tokens that the entry of the service has for all callers.
+    tokens: Option<Json>,
+    /// The same of the entry for all services. It does not apply to the callers in `decided_by_service`.
+    general_tokens: Option<Json>,
+    decided_by_service: Vec<String>,
 }
 
 impl Policy {
     /// Builds the policy of a service from the intentions that match it. Rules for requests deny where the service is not HTTP.
-    pub(crate) fn new(intentions: Vec<Intention>, allows_by_default: bool, is_http: bool) -> Self {
+    pub(crate) fn new(mut intentions: Vec<Intention>, allows_by_default: bool, is_http: bool) -> Self {
         let others = if allows_by_default { Rule::Allow } else { Rule::Deny };
-        let mut policy = Self { callers: BTreeMap::new(), others, allows_by_default };
+        let [mut tokens, mut general_tokens] = [None, None];
+        // Tokens that are left in the intentions deny.
+        for intention in intentions.iter_mut().filter(|it| is_http && !it.jwt.is_null()) {
+            let required = if intention.destination_name == WILDCARD { &mut general_tokens } else { &mut tokens };
+            *required = jwt::permission(&intention.jwt.take());
+        }
+        let (callers, decided_by_service) = (BTreeMap::new(), Vec::new());
+        let mut policy = Self { callers, others, allows_by_default, tokens, general_tokens, decided_by_service };
         for intention in Intention::effective(intentions) {
             let rule = match intention.permissions {
                 Json::Array(permissions) if is_http => Rule::Requests(permissions),
                 Json::Null if intention.action == "allow" => Rule::Allow,
                 _ => Rule::Deny,
             };
+            if intention.destination_name != WILDCARD && policy.general_tokens.is_some() {
+                policy.decided_by_service.push(intention.source_name.to_lowercase());
+            }
             if intention.source_name == WILDCARD {
                 // It precedes all intentions that are left.
                 policy.others = rule;
@@ -89,6 +107,9 @@ impl Policy {
         let mut policies = Map::new();
         let mut add = |name: &str, rule: &Rule, caller: Json| {
             if let Some(permission) = self.permission(rule) {
+                let general =
+                    self.general_tokens.iter().filter(|_| !self.decided_by_service.iter().any(|it| it == name));
+                let permission = all_of(self.tokens.iter().chain(general).cloned().chain([permission]).collect());
                 policies.insert(name.to_owned(), json!({"permissions": [permission], "principals": [caller]}));
             }
         };
@@ -108,10 +129,20 @@ impl Policy {
     /// Returns the requests that a rule allows; `None` for none.
     fn permission(&self, rule: &Rule) -> Option<Json> {
         let Rule::Requests(permissions) = rule else { return (*rule == Rule::Allow).then(|| json!({"any": true})) };
-        // A JWT cannot be checked, so a permission that needs one denies its requests.
-        let allows = |permission: &Json| text(permission, "Action") == "allow" && permission["JWT"].is_null();
-        let decision = |permission: &Json| (allows(permission), request(&permission["HTTP"], allows(permission)));
-        let mut decisions: Vec<(bool, Json)> = permissions.iter().map(decision).collect();
+        let mut decisions = Vec::new();
+        if permissions.iter().any(|permission| PathRule::of(&permission["HTTP"]) != PathRule::Any) {
+            decisions.push((false, PathRule::Pattern(&traversal()).permission()));
+        }
+        for permission in permissions {
+            let (allows, http) = (text(permission, "Action") == "allow", &permission["HTTP"]);
+            match jwt::permission(&permission["JWT"]).filter(|_| allows) {
+                // Without the token, no later permission allows these requests.
+                Some(token) => {
+                    decisions.extend([(true, all_of(vec![request(http, true), token])), (false, request(http, false))]);
+                }
+                None => decisions.push((allows, request(http, allows))),
+            }
+        }
         if self.allows_by_default {
             decisions.push((true, json!({"any": true})));
         }
@@ -156,12 +187,16 @@ fn caller(trust_domain: &str, name: Option<&str>) -> Json {
 /// Matches the requests that a permission is about.
 fn request(http: &Json, allows: bool) -> Json {
     let mut rules = Vec::new();
-    let path = |matcher: Json| json!({"url_path": {"path": matcher}});
-    match (text(http, "PathExact"), text(http, "PathPrefix"), text(http, "PathRegex")) {
-        ("", "", "") => {}
-        ("", "", pattern) => rules.push(path(json!({"safe_regex": {"regex": pattern}}))),
-        ("", prefix, _) => rules.push(path(json!({"prefix": prefix}))),
-        (exact, ..) => rules.push(path(json!({"exact": exact}))),
+    match PathRule::of(http) {
+        PathRule::Any => {}
+        path if allows => {
+            rules.push(path.permission());
+            rules.extend(path.misleading_spellings().map(|it| json!({"not_rule": PathRule::Pattern(it).permission()})));
+        }
+        path => {
+            let others = path.other_spellings().map(|it| PathRule::Pattern(&it).permission());
+            rules.push(any_of(std::iter::once(path.permission()).chain(others).collect()));
+        }
     }
     for header in list(http, "Header") {
         let mut matcher = header_matcher(header);
@@ -175,11 +210,7 @@ fn request(http: &Json, allows: bool) -> Json {
     if !methods.is_empty() {
         rules.push(json!({"or_rules": {"rules": methods}}));
     }
-    match rules.len() {
-        0 => json!({"any": true}),
-        1 => rules.remove(0),
-        _ => json!({"and_rules": {"rules": rules}}),
-    }
+    all_of(rules)
 }
 
 /// Matches the method of a request.
@@ -277,7 +308,6 @@ mod tests {
         let permissions = json!([
             {"Action": "deny", "HTTP": {"PathPrefix": "/admin"}},
             {"Action": "allow", "HTTP": {"PathExact": "/", "Methods": ["GET", "HEAD"]}},
-            {"Action": "allow", "HTTP": {}, "JWT": {"Providers": [{"Name": "x"}]}},
         ]);
         let web = Intention { permissions, ..intention("web", "", 9) };
         let on_http = Policy::new(vec![web.clone()], false, true);
@@ -289,8 +319,9 @@ mod tests {
                 {"header": {"name": ":method", "string_match": {"exact": "HEAD"}}},
             ]}},
         ]}});
-        let admin = json!({"url_path": {"path": {"prefix": "/admin"}}});
-        let expected = json!({"and_rules": {"rules": [root, {"not_rule": {"or_rules": {"rules": [admin]}}}]}});
+        let (admin, traversal) = (request(&json!({"PathPrefix": "/admin"}), false), traversal());
+        let denied = [PathRule::Pattern(&traversal).permission(), admin];
+        let expected = json!({"and_rules": {"rules": [root, {"not_rule": {"or_rules": {"rules": denied}}}]}});
         assert_eq!(allowed, json!({"or_rules": {"rules": [expected]}}));
         assert_eq!(Policy::new(vec![web], true, false).callers["web"], Rule::Deny, "there are no requests");
     }

@@ -5,28 +5,38 @@
 
 mod access_log;
 mod api_gateway;
+mod authorization;
 pub mod bootstrap;
 mod clusters;
 pub mod discovery;
 mod encode;
 mod envoy;
 mod extensions;
+mod filters;
 mod gateway;
 mod ingress_gateway;
 mod inputs;
 mod intentions;
+mod jwt;
 pub mod limits;
 mod listeners;
+mod mesh_gateway;
+mod overrides;
+mod paths;
 mod protections;
+mod rate_limits;
 mod resource;
 mod routes;
 mod secrets;
 mod session;
+mod settings;
 mod snapshot;
 mod terminating_gateway;
+mod transparent;
 
 pub use encode::EncodeError;
 pub use inputs::{ChainKey, InputKey, Inputs};
 pub use resource::{Kind, OnRejection, Resource, Version};
 pub use session::{Rejection, Session, SessionError};
 pub use snapshot::{Proxy, Snapshot, affected, leads_to_others, required_inputs};
+pub use transparent::{OUTBOUND_PORT, outbound_port};

@@ -26,7 +26,7 @@ pub const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval at which the token of a stream is checked again.
 pub const AUTHORIZE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Interval between executions of a prepared query.
+/// Interval between executions of a prepared query, and between requests for the datacenters.
 pub const QUERY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// First pause after a failed query; doubled with each further one.

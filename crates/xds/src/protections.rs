@@ -3,10 +3,9 @@
 use model::protection::{Direction, Enforcer, Extension, ExtensionKind, Program, is_set};
 use model::{API_GATEWAY, INGRESS_GATEWAY, Json};
 
-use crate::gateway;
 use crate::resource::{Kind, OnRejection};
-use crate::snapshot::{Proxy, Snapshot, is_http};
-use crate::terminating_gateway;
+use crate::snapshot::{Proxy, Role, Snapshot, Upstream, setting};
+use crate::{gateway, jwt, listeners, mesh_gateway, terminating_gateway};
 
 /// Removes the extensions for callers of sidecars from `proxy-defaults`, for gateways into the mesh. Their listeners have all
 /// other extensions, whatever the direction.
@@ -18,33 +17,64 @@ pub(crate) fn retain_extensions_of(proxy: &Proxy, defaults: &mut Json) {
     }
 }
 
+/// Returns whether traffic must not pass without an extension.
+fn is_essential(extension: &Extension) -> bool {
+    extension.is_required || !matches!(extension.kind, ExtensionKind::Lua | ExtensionKind::Dispensable)
+}
+
 impl Snapshot<'_> {
     /// Returns this proxy with settings: its own, or those of a service behind it.
     pub(crate) fn enforcer<'s>(&'s self, settings: &'s Json) -> Enforcer<'s> {
         Enforcer { program: Program::Envoy, kind: &self.proxy.service.kind, settings, mesh: &self.mesh }
     }
 
-    /// Takes the chains away from the upstreams that must not be called, so that they get no resources.
-    pub(crate) fn block_upstreams(&mut self) {
-        let mut upstreams = std::mem::take(&mut self.upstreams);
-        let enforcer = self.enforcer(&self.settings);
-        for upstream in &mut upstreams {
-            let is_http = upstream.chain.as_ref().is_some_and(|chain| is_http(&chain.protocol));
-            let of_gateway = || enforcer.blocks_callers(is_http).filter(|_| !self.is_sidecar());
-            upstream.blocked_by = enforcer.blocks_upstream(&upstream.config, is_http).or_else(of_gateway);
-            upstream.chain.take_if(|_| upstream.blocked_by.is_some());
-        }
-        self.upstreams = upstreams;
+    /// Returns the setting because of which a sidecar denies all callers.
+    pub(crate) fn blocks_callers(&self) -> Option<String> {
+        self.enforcer(&self.settings).blocks_callers(self.config.is_http()).or_else(|| self.invalid_protection.clone())
+    }
+
+    /// Returns the setting because of which an upstream with this `Config` must not be called.
+    pub(crate) fn blocks_upstream(&self, upstream: &Upstream, config: &Json) -> Option<String> {
+        let (enforcer, is_http) = (self.enforcer(&self.settings), upstream.is_http());
+        let of_edge = || {
+            let rate_limits = is_set(&self.settings["RateLimits"]).then(|| "RateLimits".to_owned());
+            let is_edge = matches!(self.role, Role::IngressGateway | Role::ApiGateway);
+            enforcer.blocks_callers(is_http).or(rate_limits).filter(|_| is_edge)
+        };
+        // A listener of the user has only the filters that the user wrote.
+        let lost = || {
+            let own = upstream.config.envoy_listener_json.as_ref();
+            let needed = own.and(enforcer.extensions(Direction::Outbound).find(is_essential))?;
+            Some(format!("{} in envoy_listener_json", needed.field()))
+        };
+        enforcer.blocks_upstream(config, is_http).or_else(of_edge).or_else(lost)
+    }
+
+    /// Returns the settings that have no effect although they are given, because they are invalid or not supported.
+    #[must_use]
+    pub fn ignored(&self) -> Vec<String> {
+        let of_upstreams = self.upstreams.iter().flat_map(|it| it.ignored.iter().map(|key| (&it.id, key)));
+        let of_upstreams = of_upstreams.map(|(id, key)| format!("{key} of the upstream {id}"));
+        let registered = self.settings["Upstreams"].as_array().into_iter().flatten();
+        let peered = registered.filter(|upstream| is_set(&upstream["DestinationPeer"]));
+        let peered =
+            peered.map(|upstream| format!("the upstream {} with DestinationPeer", upstream["DestinationName"]));
+        self.ignored.iter().cloned().chain(of_upstreams).chain(peered).collect()
     }
 
     /// Returns the traffic that the proxy denies because it cannot enforce a setting, each with that setting.
     #[must_use]
     pub fn blocked(&self) -> Vec<(String, String)> {
-        let own = self.enforcer(&self.settings).blocks_callers(self.is_http()).filter(|_| self.is_sidecar());
+        let own = match self.role {
+            Role::Sidecar => self.blocks_callers().or_else(|| {
+                let is_lost = self.config.envoy_public_listener_json.is_some() && listeners::public(self).is_none();
+                is_lost.then(|| "the rules for requests in envoy_public_listener_json".to_owned())
+            }),
+            Role::MeshGateway => mesh_gateway::blocked_by(self),
+            Role::IngressGateway | Role::ApiGateway | Role::TerminatingGateway => None,
+        };
         let mut callers = Vec::from_iter(own.map(|setting| (self.service.clone(), setting)));
-        if self.is_terminating() {
-            callers.extend(terminating_gateway::blocked(self));
-        }
+        callers.extend(terminating_gateway::blocked(self));
         let callers = callers.into_iter().map(|(service, setting)| (format!("callers of {service}"), setting));
         let upstreams =
             self.upstreams.iter().filter_map(|it| Some((format!("calls of {}", it.id), it.blocked_by.clone()?)));
@@ -55,20 +85,27 @@ impl Snapshot<'_> {
 
     /// Returns what happens to a resource that Envoy rejects. Its previous version may lack a protection that this one has.
     pub(crate) fn on_rejection(&self, kind: Kind, document: &Json) -> OnRejection {
-        let is_essential = |it: Extension| it.is_required || it.kind == ExtensionKind::RateLimit;
+        let is_gateway = self.role != Role::Sidecar;
         let protects = match kind {
             Kind::Listener => {
-                !self.is_sidecar()
-                    || is_set(&self.mesh["TLS"])
-                    || is_set(&self.mesh["HTTP"])
-                    || Extension::all(&self.settings).any(is_essential)
-                    || ["max_inbound_connections", "max_request_headers_kb"].iter().any(|it| is_set(&self.config(it)))
+                let keys = ["max_inbound_connections", "max_request_headers_kb", "envoy_public_listener_json"];
+                is_gateway
+                    || self.dialed.is_some()
+                    || [&self.mesh["TLS"], &self.mesh["HTTP"], &self.settings["RateLimits"]].into_iter().any(is_set)
+                    || Extension::all(&self.settings).any(|extension| is_essential(&extension))
+                    || keys.iter().any(|key| is_set(&setting(&self.settings["Config"], key)))
+                    || self.upstreams.iter().any(|upstream| upstream.config.envoy_listener_json.is_some())
+                    || jwt::has_providers(self.inputs)
             }
             Kind::Cluster => {
-                is_set(&self.mesh["TLS"]["Outgoing"]) || is_set(&document["circuit_breakers"]) || self.is_terminating()
+                is_set(&self.mesh["TLS"]["Outgoing"])
+                    || is_set(&document["circuit_breakers"])
+                    || self.role == Role::TerminatingGateway
+                    || self.config.envoy_local_cluster_json.is_some()
+                    || document["name"].as_str().is_some_and(|name| name.starts_with(jwt::CLUSTER_PREFIX))
             }
             // Those of a gateway decide what callers outside of the mesh can reach.
-            Kind::Routes => !self.is_sidecar(),
+            Kind::Routes => is_gateway,
             Kind::Endpoints | Kind::Secret | Kind::Filter => false,
         };
         if protects { OnRejection::Remove } else { OnRejection::Keep }
@@ -122,7 +159,7 @@ mod tests {
             assert!(denies(&authorization, &Json::Null));
             assert!(denies(&lua, &authorization), "a service cannot replace the extensions of the mesh");
             assert!(denies(&json!({"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 1}}}), &Json::Null));
-            assert!(denies(&Json::Null, &json!({"Config": {"envoy_public_listener_json": "{}"}})));
+            assert!(denies(&Json::Null, &json!({"Config": {"envoy_public_listener_json": "{"}})));
         }
     }
 
@@ -134,7 +171,7 @@ mod tests {
                 json!({"TLS": gateway, "Listeners": [{"Name": "a", "Port": 80, "Protocol": "http", "TLS": own}]});
             rendered(API_GATEWAY, &[(key.clone(), entry)], Kind::Listener) != "[]"
         };
-        let (none, sds) = (Json::Null, json!({"SDS": {"ClusterName": "vault", "CertResource": "a"}}));
+        let (none, sds) = (Json::Null, json!({"SDS": {"CertResource": "a"}}));
         assert!(listens(&none, &none));
         assert!(!listens(&sds, &none) && !listens(&none, &sds));
         assert!(!listens(&json!({"Enabled": true}), &none) && !listens(&none, &json!({"MinVersion": "TLSv1_3"})));

@@ -1,5 +1,6 @@
 //! Routes of HTTP requests, from the routers and splitters of a discovery chain.
 
+use model::protection::decode;
 use model::{ChainNode, ChainRoute, ChainSplit, DiscoveryChain, ExposedPath, Json};
 use serde_json::json;
 
@@ -7,39 +8,48 @@ use crate::clusters::{self, cluster_of};
 use crate::envoy::{list, text};
 use crate::gateway::{self, Traffic};
 use crate::intentions::{header_matcher, method_matcher};
-use crate::snapshot::{Snapshot, is_http, setting};
+use crate::paths::{PathRule, traversal};
+use crate::settings::GoDuration;
+use crate::snapshot::{Role, Snapshot, Upstream, setting};
 
 /// Returns the routes of each HTTP upstream, or of each HTTP listener of a gateway.
 pub(crate) fn routes(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
-    if !snapshot.is_sidecar() {
+    if snapshot.role != Role::Sidecar {
         return gateway::listeners(snapshot).into_iter().filter_map(of_gateway).collect();
     }
-    let chains = snapshot.upstreams.iter().filter_map(|upstream| Some((&upstream.id, upstream.chain.as_ref()?)));
-    let of_http = chains.filter(|(_, chain)| is_http(&chain.protocol));
-    of_http.filter_map(|(id, chain)| Some((id.clone(), configuration(id, &routes_of(chain)?)))).collect()
+    let of_upstream = |upstream: &Upstream| {
+        let routes = match &upstream.chain {
+            Some(chain) => routes_of(chain)?,
+            None => vec![json!({"match": {"prefix": "/"}, "route": {"cluster": clusters::query_cluster(upstream)?}})],
+        };
+        Some((upstream.id.clone(), configuration(&upstream.id, &routes)))
+    };
+    snapshot.upstreams.iter().filter(|upstream| upstream.is_http()).filter_map(of_upstream).collect()
 }
 
 fn of_gateway(listener: gateway::GatewayListener) -> Option<(String, Json)> {
-    let Traffic::Requests(hosts) = listener.traffic else { return None };
+    let Traffic::Requests { mut hosts, guards: _ } = listener.traffic else { return None };
+    for routes in hosts.iter_mut().filter_map(|host| host["routes"].as_array_mut()) {
+        // The paths of the routes decide what callers outside of the mesh can reach.
+        if routes.iter().any(|route| route["match"]["prefix"] != "/") {
+            routes.insert(0, ambiguous(PathRule::Pattern(&traversal()).route_match()));
+        }
+    }
     // A `Host` header has the port, unless it is that of the protocol.
     let routes = json!({"name": listener.name, "virtual_hosts": hosts, "ignore_port_in_host_matching": true});
     Some((listener.name, routes))
 }
 
-fn configuration(name: &str, routes: &[Json]) -> Json {
+/// Returns routes that apply to all hosts.
+pub(crate) fn configuration(name: &str, routes: &[Json]) -> Json {
     json!({"name": name, "virtual_hosts": [{"name": name, "domains": ["*"], "routes": routes}]})
 }
 
-/// Returns the only route of callers.
-pub(crate) fn to_local_service(snapshot: &Snapshot<'_>) -> Json {
-    let mut action = json!({"cluster": clusters::LOCAL_SERVICE});
-    if let Some(timeout) = snapshot.config("local_request_timeout_ms").as_u64() {
-        action["timeout"] = format!("{timeout}ms").into();
-    }
-    if let Some(timeout) = model::protection::limit(&snapshot.settings["Config"], "local_idle_timeout_ms") {
-        action["idle_timeout"] = format!("{timeout}ms").into();
-    }
-    configuration("public_listener", &[json!({"match": {"prefix": "/"}, "route": action})])
+/// Returns the route that rejects paths which a service may take for others.
+pub(crate) fn ambiguous(condition: Json) -> Json {
+    let mut route = json!({"direct_response": {"status": 400, "body": {"inline_string": "the path is ambiguous"}}});
+    route["match"] = condition;
+    route
 }
 
 /// Returns the only route of an exposed path.
@@ -118,15 +128,20 @@ fn action(chain: &DiscoveryChain, node: &ChainNode) -> Option<Json> {
         }
         None => json!({"cluster": cluster_of(chain, node.resolver.as_ref()?)?}),
     };
-    let timeout = node.resolver.as_ref().map(|resolver| resolver.request_timeout.as_str()).unwrap_or_default();
-    if !matches!(timeout, "" | "0s") {
-        action["timeout"] = timeout.into();
+    // The splits of a route share its timeout.
+    let of_splits = node.splits.iter().flatten().filter_map(|split| chain.nodes.get(&split.next_node));
+    let resolvers = of_splits.chain([node]).filter_map(|node| node.resolver.as_ref());
+    let timeout = resolvers.filter_map(|resolver| model::parse_duration(&resolver.request_timeout).ok()).max();
+    if let Some(timeout) = timeout.filter(|timeout| !timeout.is_zero()) {
+        action["timeout"] = model::format_duration(timeout).into();
     }
-    let policies = list(&node.load_balancer, "HashPolicies");
-    if !policies.is_empty() {
-        action["hash_policy"] = policies.iter().map(hash_policy).collect();
-    }
+    action["hash_policy"] = hash_policies(&node.load_balancer);
     Some(action)
+}
+
+/// Returns the hash policies of a load balancer.
+pub(crate) fn hash_policies(load_balancer: &Json) -> Json {
+    list(load_balancer, "HashPolicies").iter().map(hash_policy).collect()
 }
 
 /// Returns a share in hundredths of a percent, the precision of splitters.
@@ -138,13 +153,9 @@ fn weighted_cluster(chain: &DiscoveryChain, split: &ChainSplit) -> Option<Json> 
     Some(cluster)
 }
 
-fn matcher(http: &Json) -> Json {
-    let mut matcher = match (text(http, "PathExact"), text(http, "PathPrefix"), text(http, "PathRegex")) {
-        ("", "", "") => json!({"prefix": "/"}),
-        ("", "", pattern) => json!({"safe_regex": {"regex": pattern}}),
-        ("", prefix, _) => json!({"prefix": prefix}),
-        (exact, ..) => json!({"path": exact}),
-    };
+/// Returns the conditions of a route.
+pub(crate) fn matcher(http: &Json) -> Json {
+    let mut matcher = PathRule::of(http).route_match();
     if http["CaseInsensitive"] == true {
         matcher["case_sensitive"] = false.into();
     }
@@ -205,11 +216,8 @@ fn hash_policy(policy: &Json) -> Json {
         "query_parameter" => json!({"query_parameter": {"name": value}}),
         "cookie" => {
             let config = &policy["CookieConfig"];
-            let ttl = match (config["Session"] == true, text(config, "TTL")) {
-                (true, _) => Json::from("0s"),
-                (false, "" | "0s") => Json::Null,
-                (false, ttl) => ttl.into(),
-            };
+            let ttl = decode::<GoDuration>(&config["TTL"]).unwrap_or_default().given();
+            let ttl = if config["Session"] == true { Some("0s".to_owned()) } else { ttl };
             json!({"cookie": {"name": value, "ttl": ttl, "path": setting(config, "Path")}})
         }
         _ => json!({"connection_properties": {"source_ip": true}}),

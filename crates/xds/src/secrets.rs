@@ -11,7 +11,7 @@ use crate::{gateway, terminating_gateway};
 /// Returns the certificate of the service, the roots that certificates of others are verified with, and the certificates that a
 /// gateway shows to callers outside of the mesh.
 pub(crate) fn secrets(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
-    let of_services = if snapshot.is_terminating() { terminating_gateway::certificates(snapshot) } else { Vec::new() };
+    let of_services = terminating_gateway::certificates(snapshot);
     let mut secrets = Vec::new();
     for (name, key) in std::iter::once((LEAF.to_owned(), snapshot.leaf())).chain(of_services) {
         let leaf = snapshot.inputs.json(&key);

@@ -109,7 +109,15 @@ impl Session {
     /// Returns whether a response may be due.
     #[must_use]
     pub fn is_outdated(&self) -> bool {
-        self.subscriptions.values().any(|subscription| subscription.is_outdated && subscription.pending.is_none())
+        Kind::ALL.into_iter().any(|kind| self.is_due(kind))
+    }
+
+    /// Returns whether a kind may have changed and need not wait. Envoy uses listeners and routes at once, so they wait
+    /// for their clusters, which Envoy acknowledges when they have their endpoints and certificates.
+    fn is_due(&self, kind: Kind) -> bool {
+        let is_pending = |kind| self.subscriptions.get(&kind).is_some_and(|it| it.pending.is_some());
+        let awaits_clusters = matches!(kind, Kind::Listener | Kind::Routes) && is_pending(Kind::Cluster);
+        self.subscriptions.get(&kind).is_some_and(|it| it.is_outdated) && !is_pending(kind) && !awaits_clusters
     }
 
     /// Returns the responses that can be sent now. `resources` computes all resources of a kind, and is only called where
@@ -120,10 +128,8 @@ impl Session {
             // Clusters are removed only when no listener or route refers to them any more.
             let others = self.subscriptions.iter().filter(|(other, _)| **other != kind);
             let may_remove = kind != Kind::Cluster || others.into_iter().all(|(_, other)| other.is_settled());
-            let Some(subscription) = self.subscriptions.get_mut(&kind) else { continue };
-            if !subscription.is_outdated || subscription.pending.is_some() {
-                continue;
-            }
+            let is_due = self.is_due(kind);
+            let Some(subscription) = self.subscriptions.get_mut(&kind).filter(|_| is_due) else { continue };
             let (changed, removed) = subscription.update(resources(kind), may_remove);
             if changed.is_empty() && removed.is_empty() {
                 continue;

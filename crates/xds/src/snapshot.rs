@@ -4,16 +4,23 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use connect_ca::Identity;
 pub(crate) use model::protection::setting;
-use model::{ChainTarget, DiscoveryChain, EntryKind, ExposedPath, Intention, Json, NodeService, merge_central_config};
+use model::protection::upstream_config;
+use model::{DiscoveryChain, EntryKind, ExposedPath, Intention, Json, NodeService, merge_central_config};
 use serde::Deserialize as _;
 
 use crate::encode::EncodeError;
-use crate::envoy::text;
+use crate::envoy::{list, text};
 use crate::inputs::{ChainKey, InputKey, Inputs};
-use crate::intentions::{CONNECTIONS, IntentionFilter, Policy, REQUESTS};
+use crate::intentions::{self, IntentionFilter, Policy};
 use crate::resource::{Kind, OnRejection, Resource};
-use crate::{access_log, clusters, gateway, listeners, protections, routes, secrets, terminating_gateway};
+use crate::settings::{Decoded, ProxyConfig, UpstreamConfig};
+use crate::transparent::{self, Dialed};
+use crate::{
+    access_log, authorization, clusters, gateway, jwt, listeners, mesh_gateway, protections, routes, secrets,
+    terminating_gateway,
+};
 
 /// A proxy and its place.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,11 +41,38 @@ impl Proxy {
     /// Returns the service whose identity the proxy has: that of a gateway is its own.
     #[must_use]
     pub fn identity(&self) -> String {
-        if gateway::entry_kind(self).is_some() {
+        if self.role() != Role::Sidecar {
             return self.service.service.to_string();
         }
         self.service.mesh_destination().map(|service| service.to_string()).unwrap_or_default()
     }
+
+    fn role(&self) -> Role {
+        match self.service.kind.as_str() {
+            model::INGRESS_GATEWAY => Role::IngressGateway,
+            model::API_GATEWAY => Role::ApiGateway,
+            model::TERMINATING_GATEWAY => Role::TerminatingGateway,
+            model::MESH_GATEWAY => Role::MeshGateway,
+            _ => Role::Sidecar,
+        }
+    }
+}
+
+/// Kind of a proxy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Sidecar,
+    IngressGateway,
+    ApiGateway,
+    TerminatingGateway,
+    MeshGateway,
+}
+
+/// Local address of an upstream.
+#[derive(Debug)]
+pub(crate) enum Bind {
+    Port { host: String, port: i64 },
+    Socket { path: String, mode: Option<u32> },
 }
 
 /// A destination of the proxy.
@@ -46,18 +80,24 @@ impl Proxy {
 pub(crate) struct Upstream {
     /// Name that is unique for the proxy.
     pub id: String,
-    /// Address of the local listener, or path of its socket.
-    pub host: String,
-    pub port: i64,
-    /// Permissions of the socket.
-    pub socket_mode: Option<u32>,
+    /// Address of its own listener, if it has one.
+    pub bind: Option<Bind>,
     /// Settings of the registration, merged with central configuration.
-    pub config: Json,
+    pub config: UpstreamConfig,
     pub input: InputKey,
     /// The chain; none for prepared queries, and for a service whose chain cannot be compiled.
     pub chain: Option<DiscoveryChain>,
     /// Setting that cannot be enforced, because of which it must not be called.
     pub blocked_by: Option<String>,
+    /// Keys of its settings with invalid values.
+    pub ignored: Vec<String>,
+}
+
+impl Upstream {
+    /// Returns whether it is called with HTTP requests.
+    pub(crate) fn is_http(&self) -> bool {
+        is_http(self.chain.as_ref().map_or(&self.config.protocol, |chain| &chain.protocol))
+    }
 }
 
 /// Registration and inputs in the form in which the resources need them.
@@ -65,14 +105,21 @@ pub(crate) struct Upstream {
 pub struct Snapshot<'a> {
     pub(crate) proxy: &'a Proxy,
     pub(crate) inputs: &'a Inputs,
+    pub(crate) role: Role,
     /// Name of the service that the proxy represents.
     pub(crate) service: String,
     /// Settings of the proxy (`Proxy` in a registration), merged with central configuration.
     pub(crate) settings: Json,
+    /// Their `Config`, its keys with invalid values, and one of them that denies all callers.
+    pub(crate) config: ProxyConfig,
+    pub(crate) ignored: Vec<String>,
+    pub(crate) invalid_protection: Option<String>,
     /// The `mesh` entry; null if there is none.
     pub(crate) mesh: Json,
     pub(crate) trust_domain: String,
     pub(crate) upstreams: Vec<Upstream>,
+    /// Services that a transparent proxy recognizes; `None` for other proxies.
+    pub(crate) dialed: Option<Vec<Dialed>>,
 }
 
 /// Returns the inputs that a proxy needs, based on the known ones. Call it again whenever an input changes.
@@ -81,9 +128,16 @@ pub fn required_inputs(proxy: &Proxy, inputs: &Inputs) -> BTreeSet<InputKey> {
     // The others follow from these.
     let mut first = vec![InputKey::ServiceDefaults, InputKey::ProxyDefaults];
     let mut wanted = BTreeSet::from([InputKey::Roots, mesh_entry()]);
-    match gateway::entry_kind(proxy) {
-        Some(kind) => first.extend(gateway::inputs(proxy, kind)),
-        None => wanted.extend([InputKey::Intentions, InputKey::Leaf { host_names: Vec::new() }]),
+    let entry = |kind| InputKey::ConfigEntry { kind, name: proxy.identity() };
+    match proxy.role() {
+        Role::Sidecar => wanted.extend([InputKey::Intentions, InputKey::Leaf { host_names: Vec::new() }]),
+        Role::IngressGateway => first.extend([entry(EntryKind::IngressGateway), InputKey::GatewayServices]),
+        Role::TerminatingGateway => first.extend([entry(EntryKind::TerminatingGateway), InputKey::GatewayServices]),
+        Role::ApiGateway => {
+            first.push(entry(EntryKind::ApiGateway));
+            first.extend([EntryKind::HttpRoute, EntryKind::TcpRoute].map(|kind| InputKey::ConfigEntries { kind }));
+        }
+        Role::MeshGateway => first.extend(mesh_gateway::FIRST_INPUTS),
     }
     let are_known = first.iter().all(|key| inputs.has(key));
     wanted.extend(first);
@@ -91,15 +145,20 @@ pub fn required_inputs(proxy: &Proxy, inputs: &Inputs) -> BTreeSet<InputKey> {
         return wanted;
     }
     let snapshot = Snapshot::new(proxy, inputs);
-    wanted.insert(snapshot.leaf());
+    match snapshot.role {
+        Role::MeshGateway => wanted.extend(mesh_gateway::inputs(&snapshot)),
+        Role::Sidecar if !snapshot.config.is_http() => wanted.extend([snapshot.leaf()]),
+        Role::IngressGateway => wanted.extend([snapshot.leaf()]),
+        Role::Sidecar | Role::ApiGateway | Role::TerminatingGateway => wanted.extend([snapshot.leaf(), jwt::PROVIDERS]),
+    }
     wanted.extend(gateway::certificates(&snapshot).into_iter().map(|(_, key)| key));
-    if snapshot.is_terminating() {
-        wanted.extend(terminating_gateway::inputs(&snapshot));
+    wanted.extend(terminating_gateway::inputs(&snapshot));
+    if snapshot.dialed.is_some() {
+        wanted.extend(transparent::inputs(&snapshot));
     }
     for upstream in &snapshot.upstreams {
         wanted.insert(upstream.input.clone());
-        let targets = upstream.chain.iter().flat_map(|chain| chain.targets.values());
-        wanted.extend(targets.map(|target| snapshot.instances(target)));
+        wanted.extend(clusters::inputs(&snapshot, upstream));
     }
     wanted
 }
@@ -113,6 +172,11 @@ pub fn leads_to_others(key: &InputKey) -> bool {
         | InputKey::ConfigEntry { .. }
         | InputKey::ConfigEntries { .. }
         | InputKey::GatewayServices
+        | InputKey::ServiceNames
+        | InputKey::Datacenters
+        | InputKey::IntentionsFrom
+        | InputKey::Addresses { .. }
+        | InputKey::PreparedQuery { .. }
         | InputKey::Chain(_) => true,
         InputKey::Roots
         | InputKey::Leaf { .. }
@@ -121,8 +185,7 @@ pub fn leads_to_others(key: &InputKey) -> bool {
         | InputKey::IntentionsOf { .. }
         | InputKey::Instances { .. }
         | InputKey::InstancesOutside { .. }
-        | InputKey::Gateways { .. }
-        | InputKey::PreparedQuery { .. } => false,
+        | InputKey::Gateways { .. } => false,
     }
 }
 
@@ -139,7 +202,11 @@ pub fn affected(key: &InputKey) -> &'static [Kind] {
         InputKey::Leaf { .. } | InputKey::LeafOf { .. } => &[Kind::Secret],
         // Listeners of TCP services close connections that are no longer allowed.
         InputKey::Intentions | InputKey::IntentionsOf { .. } => &[Kind::Filter, Kind::Listener],
-        InputKey::Chain(_) => &[Kind::Cluster, Kind::Endpoints, Kind::Listener, Kind::Routes],
+        InputKey::Chain(_)
+        | InputKey::ServiceNames
+        | InputKey::Datacenters
+        | InputKey::IntentionsFrom
+        | InputKey::Addresses { .. } => &[Kind::Cluster, Kind::Endpoints, Kind::Listener, Kind::Routes],
         // Instances with a host name are part of their cluster.
         InputKey::Instances { .. }
         | InputKey::InstancesOutside { .. }
@@ -155,66 +222,106 @@ impl<'a> Snapshot<'a> {
         let mut entries = [InputKey::ServiceDefaults, InputKey::ProxyDefaults].map(|key| inputs.json(&key));
         protections::retain_extensions_of(proxy, &mut entries[1]);
         let settings = merge_central_config(&proxy.service.proxy, entries[0].as_object(), entries[1].as_object());
+        let mode =
+            [&settings, &entries[0], &entries[1]].into_iter().map(|it| text(it, "Mode")).find(|it| !it.is_empty());
+        let is_transparent = proxy.role() == Role::Sidecar && mode == Some("transparent");
+        let Decoded { config, ignored, blocked_by } = ProxyConfig::read(&settings);
         let mut snapshot = Self {
             proxy,
             inputs,
+            role: proxy.role(),
             service: proxy.identity(),
             trust_domain: text(&inputs.json(&InputKey::Roots), "TrustDomain").to_lowercase(),
             settings,
+            config,
+            ignored,
+            invalid_protection: blocked_by,
             mesh: inputs.json(&mesh_entry()),
             upstreams: Vec::new(),
+            dialed: None,
         };
-        snapshot.upstreams = match gateway::entry_kind(proxy) {
-            Some(kind) => {
-                let destinations = gateway::destinations(&snapshot, kind).into_iter();
-                destinations.map(|destination| snapshot.behind_gateway(destination)).collect()
-            }
-            None => {
-                let upstreams = snapshot.settings["Upstreams"].as_array().into_iter().flatten();
-                upstreams.filter_map(|upstream| snapshot.upstream(upstream)).collect()
-            }
-        };
-        snapshot.block_upstreams();
+        snapshot.dialed = is_transparent.then(|| transparent::dialed(&snapshot));
+        snapshot.upstreams = snapshot.all_upstreams(&entries[0]);
         snapshot
     }
 
-    /// Reads an upstream; `None` if it is in a peered cluster or has no listener, which Concord does not support yet.
-    fn upstream(&self, upstream: &Json) -> Option<Upstream> {
-        let (name, datacenter) = (text(upstream, "DestinationName"), text(upstream, "Datacenter"));
-        let socket = text(upstream, "LocalBindSocketPath");
-        let port = upstream["LocalBindPort"].as_i64().unwrap_or_default();
-        if !text(upstream, "DestinationPeer").is_empty() || (port == 0 && socket.is_empty()) {
-            return None;
+    /// Returns the upstreams of the registration, and the services that the proxy calls without being told.
+    fn all_upstreams(&self, defaults: &Json) -> Vec<Upstream> {
+        let registered = list(&self.settings, "Upstreams").iter();
+        let mut all: Vec<Upstream> = registered.filter_map(|upstream| self.registered_upstream(upstream)).collect();
+        let behind = gateway::destinations(self).into_iter().map(|it| (it.service.clone(), it.service, it.config));
+        let dialed = self.dialed.iter().flatten().map(|Dialed { service, .. }| {
+            (service.clone(), service.clone(), upstream_config(&self.proxy.service.proxy, defaults, service))
+        });
+        let authorizing = authorization::upstreams(self).into_iter();
+        let authorizing = authorizing.map(|(id, name, protocol)| (id, name, serde_json::json!({"protocol": protocol})));
+        let mut ids: BTreeSet<String> = all.iter().map(|upstream| upstream.id.clone()).collect();
+        for (id, name, config) in behind.chain(dialed).chain(authorizing).filter(|(id, ..)| ids.insert(id.clone())) {
+            all.push(self.read_upstream(id, None, &serde_json::json!({"DestinationName": name, "Config": config})));
         }
-        let host = [socket, text(upstream, "LocalBindAddress"), "127.0.0.1"].into_iter().find(|host| !host.is_empty());
-        let config = upstream["Config"].clone();
-        let is_query = text(upstream, "DestinationType") == "prepared_query";
-        let input = match is_query {
-            true => InputKey::PreparedQuery { name: name.to_owned() },
-            false => InputKey::Chain(self.chain_key(upstream, name, datacenter)),
-        };
-        let chain = DiscoveryChain::deserialize(&self.inputs.json(&input)["Chain"]).ok().filter(|_| !is_query);
-        let location = if datacenter.is_empty() { String::new() } else { format!("?dc={datacenter}") };
-        let kind = if is_query { "prepared_query:" } else { "" };
-        let (id, host) = (format!("{kind}{name}{location}"), host.unwrap_or_default().to_owned());
-        let socket_mode = u32::from_str_radix(text(upstream, "LocalBindSocketMode"), 8).ok();
-        Some(Upstream { id, host, port, socket_mode, config, input, chain, blocked_by: None })
+        all
     }
 
-    /// Reads a service behind a gateway. Its listeners are those of the gateway.
-    fn behind_gateway(&self, gateway::Destination { service, config }: gateway::Destination) -> Upstream {
-        let input = InputKey::Chain(self.chain_key(&Json::Null, &service, ""));
-        let chain = DiscoveryChain::deserialize(&self.inputs.json(&input)["Chain"]).ok();
-        Upstream {
-            id: service,
-            host: String::new(),
-            port: 0,
-            socket_mode: None,
-            config,
-            input,
-            chain,
-            blocked_by: None,
+    /// Reads an upstream; `None` if it has no listener, or is in a peered cluster, which Concord does not support yet.
+    fn registered_upstream(&self, upstream: &Json) -> Option<Upstream> {
+        if !text(upstream, "DestinationPeer").is_empty() {
+            return None;
         }
+        let bind = match (text(upstream, "LocalBindSocketPath"), text(upstream, "LocalBindAddress")) {
+            ("", host) => {
+                let port = upstream["LocalBindPort"].as_i64().filter(|port| *port != 0)?;
+                Bind::Port { host: if host.is_empty() { "127.0.0.1" } else { host }.to_owned(), port }
+            }
+            (path, _) => {
+                let mode = u32::from_str_radix(text(upstream, "LocalBindSocketMode"), 8).ok();
+                Bind::Socket { path: path.to_owned(), mode }
+            }
+        };
+        let (name, datacenter) = (text(upstream, "DestinationName"), text(upstream, "Datacenter"));
+        let location = if datacenter.is_empty() { String::new() } else { format!("?dc={datacenter}") };
+        let kind = if is_query(upstream) { "prepared_query:" } else { "" };
+        Some(self.read_upstream(format!("{kind}{name}{location}"), Some(bind), upstream))
+    }
+
+    fn read_upstream(&self, id: String, bind: Option<Bind>, given: &Json) -> Upstream {
+        let Decoded { mut config, ignored, blocked_by } = UpstreamConfig::read(&given["Config"]);
+        let modes = [
+            text(&given["MeshGateway"], "Mode"),
+            &config.mesh_gateway.mode,
+            text(&self.settings["MeshGateway"], "Mode"),
+        ];
+        let mode = modes.into_iter().find(|mode| !mode.is_empty()).unwrap_or_default().to_owned();
+        config.mesh_gateway.mode = mode;
+        let name = text(given, "DestinationName").to_owned();
+        let datacenter = Some(text(given, "Datacenter")).filter(|it| !it.is_empty()).unwrap_or(&self.proxy.datacenter);
+        let (input, chain) = if is_query(given) {
+            (InputKey::PreparedQuery { name, datacenter: datacenter.to_owned() }, None)
+        } else {
+            let input = InputKey::Chain(ChainKey {
+                service: name,
+                datacenter: datacenter.to_owned(),
+                protocol: config.protocol.clone(),
+                connect_timeout_ms: config.connect_timeout_ms,
+                mesh_gateway: config.mesh_gateway.mode.clone(),
+            });
+            let chain = DiscoveryChain::deserialize(&self.inputs.json(&input)["Chain"]).ok();
+            (input, chain)
+        };
+        let mut upstream = Upstream { id, bind, config, input, chain, blocked_by, ignored };
+        upstream.blocked_by = upstream.blocked_by.take().or_else(|| self.blocks_upstream(&upstream, &given["Config"]));
+        // Without a chain, it gets no resources.
+        upstream.chain.take_if(|_| upstream.blocked_by.is_some());
+        upstream
+    }
+
+    /// Returns an upstream by its ID.
+    pub(crate) fn upstream(&self, id: &str) -> Option<&Upstream> {
+        self.upstreams.iter().find(|upstream| upstream.id == id)
+    }
+
+    /// Returns the chain of an upstream; `None` if it cannot be called.
+    pub(crate) fn chain_of(&self, id: &str) -> Option<&DiscoveryChain> {
+        self.upstream(id)?.chain.as_ref()
     }
 
     /// Returns the input with the certificate of the proxy's service.
@@ -222,62 +329,35 @@ impl<'a> Snapshot<'a> {
         InputKey::Leaf { host_names: gateway::host_names(self) }
     }
 
-    /// Returns whether the proxy is the sidecar of a service instance.
-    pub(crate) fn is_sidecar(&self) -> bool {
-        gateway::entry_kind(self.proxy).is_none()
+    /// Returns the names of the services in this datacenter.
+    pub(crate) fn service_names(&self) -> Vec<String> {
+        let services = self.inputs.json(&InputKey::ServiceNames);
+        services.as_object().into_iter().flatten().map(|(name, _)| name.clone()).collect()
     }
 
-    /// Returns whether the proxy is a gateway to services outside of the mesh.
-    pub(crate) fn is_terminating(&self) -> bool {
-        terminating_gateway::is_one(gateway::entry_kind(self.proxy))
+    /// Returns the server name for TLS, by which gateways choose a service. `subset` is empty for all instances.
+    pub(crate) fn server_name(&self, subset: &str, service: &str, datacenter: &str) -> String {
+        let dot = if subset.is_empty() { "" } else { "." };
+        format!("{subset}{dot}{service}.default.{datacenter}.internal.{}", self.trust_domain)
     }
 
-    fn chain_key(&self, upstream: &Json, name: &str, datacenter: &str) -> ChainKey {
-        let config = &upstream["Config"];
-        let modes = [&upstream["MeshGateway"], &setting(config, "mesh_gateway"), &self.settings["MeshGateway"]];
-        let mode = modes.into_iter().map(|gateway| text(gateway, "Mode").to_owned()).find(|mode| !mode.is_empty());
-        let datacenter = if datacenter.is_empty() { &self.proxy.datacenter } else { datacenter };
-        ChainKey {
-            service: name.to_owned(),
-            datacenter: datacenter.to_owned(),
-            protocol: setting(config, "protocol").as_str().unwrap_or_default().to_owned(),
-            connect_timeout_ms: setting(config, "connect_timeout_ms").as_u64().unwrap_or_default(),
-            mesh_gateway: mode.unwrap_or_default(),
-        }
-    }
-
-    /// Returns the input with the addresses of a target.
-    pub(crate) fn instances(&self, target: &ChainTarget) -> InputKey {
-        let is_remote = target.datacenter != self.proxy.datacenter;
-        match target.mesh_gateway.mode.as_str() {
-            "local" if is_remote => InputKey::Gateways { datacenter: self.proxy.datacenter.clone() },
-            "remote" if is_remote => InputKey::Gateways { datacenter: target.datacenter.clone() },
-            _ => InputKey::Instances {
-                service: target.service.clone(),
-                datacenter: target.datacenter.clone(),
-                filter: target.subset.filter.clone(),
-            },
-        }
-    }
-
-    /// Returns a value of the proxy's `Config`.
-    pub(crate) fn config(&self, name: &str) -> Json {
-        setting(&self.settings["Config"], name)
+    /// Returns the URI in the certificates of a service.
+    pub(crate) fn uri(&self, service: &str, datacenter: &str) -> String {
+        let (trust_domain, datacenter) = (self.trust_domain.clone(), datacenter.to_owned());
+        Identity::Service { trust_domain, datacenter, name: service.to_owned() }.uri()
     }
 
     /// Returns the address that callers connect to. Envoy cannot listen on a host name.
     pub(crate) fn bind_host(&self) -> String {
-        let mut configured = self.config("bind_address");
-        if model::protection::is_set(&self.config("envoy_gateway_no_default_bind")) {
-            let addresses = self.config("envoy_gateway_bind_addresses");
-            let first = addresses.as_object().and_then(|addresses| addresses.values().next());
-            configured = first.map_or(configured, |first| setting(first.get(0).unwrap_or(first), "Address"));
-        }
-        let configured = configured.as_str().unwrap_or_default();
-        let hosts = [configured, &self.proxy.service.address];
+        let hosts = [self.config.bind_address.as_str(), &self.proxy.service.address];
         // A name must not open the listener on all addresses.
-        let otherwise = if configured.is_empty() { "0.0.0.0" } else { "127.0.0.1" };
+        let otherwise = if self.config.bind_address.is_empty() { "0.0.0.0" } else { "127.0.0.1" };
         hosts.into_iter().find(|host| host.parse::<IpAddr>().is_ok()).unwrap_or(otherwise).to_owned()
+    }
+
+    /// Returns the port that callers connect to.
+    pub(crate) fn bind_port(&self) -> i64 {
+        if self.config.bind_port > 0 { self.config.bind_port.into() } else { self.proxy.service.port }
     }
 
     /// Returns the paths that can be requested without a certificate.
@@ -287,20 +367,16 @@ impl<'a> Snapshot<'a> {
         paths.chain(self.proxy.exposed_checks.iter().cloned()).collect()
     }
 
-    /// Returns whether the service speaks a protocol with HTTP requests.
-    pub(crate) fn is_http(&self) -> bool {
-        is_http(self.config("protocol").as_str().unwrap_or_default())
+    /// Returns the intentions of a service in an input; `None` if they cannot be read.
+    pub(crate) fn intentions(&self, input: &InputKey, service: &str) -> Option<Vec<Intention>> {
+        let matching = self.inputs.json(input);
+        Option::deserialize(matching.get(model::qualified_name(service))?).ok().map(Option::unwrap_or_default)
     }
 
     /// Returns the policy for callers of a service, and the policy including dry-run intentions if there are any.
     pub(crate) fn policies(&self, intentions: &InputKey, service: &str, is_http: bool) -> (Policy, Option<Policy>) {
-        let matching = self.inputs.json(intentions);
-        let Some(Ok(all)) = matching.get(model::qualified_name(service)).map(Option::<Vec<Intention>>::deserialize)
-        else {
-            // The unknown intentions could deny any caller.
-            return (Policy::closed(), None);
-        };
-        let all = all.unwrap_or_default();
+        // The unknown intentions could deny any caller.
+        let Some(all) = self.intentions(intentions, service) else { return (Policy::closed(), None) };
         let policy = |intentions| Policy::new(intentions, self.proxy.allows_by_default, is_http);
         let enforced: Vec<Intention> = all.iter().filter(|intention| !intention.dry_run).cloned().collect();
         let has_dry_run = enforced.len() < all.len();
@@ -309,22 +385,19 @@ impl<'a> Snapshot<'a> {
 
     /// Returns the policies for callers of the proxy's service.
     pub(crate) fn own_policies(&self) -> (Policy, Option<Policy>) {
-        if self.enforcer(&self.settings).blocks_callers(self.is_http()).is_some() {
+        if self.blocks_callers().is_some() {
             return (Policy::closed(), None);
         }
-        self.policies(&InputKey::Intentions, &self.service, self.is_http())
+        self.policies(&InputKey::Intentions, &self.service, self.config.is_http())
     }
 
     /// Returns the filters that enforce intentions.
     fn intention_filters(&self) -> Vec<IntentionFilter> {
-        if self.is_terminating() {
+        if self.role != Role::Sidecar {
             return terminating_gateway::intention_filters(self);
         }
-        let own = || {
-            let ((policy, dry_run), is_http) = (self.own_policies(), self.is_http());
-            IntentionFilter { name: if is_http { REQUESTS } else { CONNECTIONS }.to_owned(), policy, dry_run, is_http }
-        };
-        self.is_sidecar().then(own).into_iter().collect()
+        let ((policy, dry_run), is_http) = (self.own_policies(), self.config.is_http());
+        vec![IntentionFilter { name: intentions::filter_name(is_http).to_owned(), policy, dry_run, is_http }]
     }
 
     /// Returns the access logs for listeners.
@@ -336,7 +409,6 @@ impl<'a> Snapshot<'a> {
     #[must_use]
     pub fn documents(&self, kind: Kind) -> Vec<(String, Json)> {
         match kind {
-            Kind::Cluster | Kind::Listener if self.is_terminating() => terminating_gateway::documents(self, kind),
             Kind::Cluster => clusters::clusters(self),
             Kind::Endpoints => clusters::endpoints(self),
             Kind::Secret => secrets::secrets(self),
@@ -398,6 +470,10 @@ impl<'a> Snapshot<'a> {
 /// Returns whether a protocol has HTTP requests.
 pub(crate) fn is_http(protocol: &str) -> bool {
     matches!(protocol, "http" | "http2" | "grpc")
+}
+
+fn is_query(upstream: &Json) -> bool {
+    text(upstream, "DestinationType") == "prepared_query"
 }
 
 fn mesh_entry() -> InputKey {

@@ -37,13 +37,8 @@ fn intentions_that_are_not_enforced_are_refused() {
     put(&agent, "/v1/config", &entry("service-defaults", "db", json!({"Protocol": "http"})));
     put(&agent, "/v1/config", &entry("jwt-provider", "login", json!({"JSONWebKeySet": {"Local": {"JWKS": "e30="}}})));
     let jwt = json!({"Providers": [{"Name": "login"}]});
-    let web = json!([{"Name": "web", "Action": "allow"}]);
-    let needs_jwt = json!([{"Action": "allow", "HTTP": {"PathPrefix": "/"}, "JWT": jwt}]);
     let misspelled = json!([{"Action": "allow", "HTTP": {"PathPrefx": "/public"}}]);
     for (fields, field) in [
-        (json!({"JWT": jwt, "Sources": web}), "JWT"),
-        (json!({"JWT": null, "jwt": jwt, "Sources": web}), "JWT"),
-        (json!({"Sources": [{"Name": "web", "Permissions": needs_jwt}]}), "Sources[0].Permissions[0].JWT"),
         (json!({"Sources": [{"Name": "web", "Permissions": misspelled}]}), "PathPrefx"),
         (json!({"Sources": [{"Name": "web", "SamenessGroup": "all", "Action": "allow"}]}), "SamenessGroup"),
     ] {
@@ -51,7 +46,6 @@ fn intentions_that_are_not_enforced_are_refused() {
     }
     for (body, field) in [
         (json!({"Action": "allow", "JWT": jwt}), "JWT"),
-        (json!({"Permissions": needs_jwt}), "JWT"),
         (json!({"Permissions": misspelled}), "PathPrefx"),
         (json!({"Action": "allow", "SourceSamenessGroup": "all"}), "SamenessGroup"),
         (json!({"Action": "allow", "SourcePartition": "other"}), "SourcePartition"),
@@ -71,7 +65,7 @@ fn settings_of_proxies_that_are_not_enforced_are_refused() {
     let of_db = |fields| entry("service-defaults", "db", fields);
     for (body, field) in [
         (of_db(authorization.clone()), "builtin/ext-authz"),
-        (of_db(json!({"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 1}}})), "RateLimits"),
+        (of_db(json!({"MutualTLSMode": "permissive"})), "AllowEnablingPermissiveMutualTLS"),
         (of_db(json!({"UpstreamConfig": {"Defaults": {"EnvoyClusterJSON": "{}"}}})), "EnvoyClusterJSON"),
         (of_db(json!({"MaxInboundConections": 1})), "MaxInboundConections"),
         (entry("proxy-defaults", "global", listener.clone()), "envoy_public_listener_json"),

@@ -1,7 +1,7 @@
 //! `consul connect envoy`: starts Envoy as the proxy of a service.
 
 use std::io::Write as _;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -11,17 +11,18 @@ use client::{Client, QueryOptions};
 use model::Json;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use proxy::registration::{sidecar_of, with_defaults};
-use serde_json::json;
-use xds::bootstrap::Bootstrap;
+use xds::bootstrap::{Bootstrap, Prometheus, PrometheusTls, bind_address};
 
+use super::grpc_address::GrpcPorts;
+use super::redirect_traffic::port;
 use super::{catalog_proxy, gateway};
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{token, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::login::write_secret;
 
-/// Default port for the configuration of proxies.
-const GRPC_PORT: u16 = 8502;
+/// Help of the flags that have no effect.
+const COMPATIBLE: &str = "Accepted for compatibility.";
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -45,8 +46,14 @@ pub const COMMAND: Command = Command {
             ValueKind::Text("address"),
             "Address of Envoy's admin interface. Defaults to localhost:19000.",
         ),
+        Flag::new(
+            "bind-address",
+            ValueKind::Text("name=address"),
+            "With -register: address on which the gateway listens instead of -address. Repeatable.",
+        ),
         Flag::new("bootstrap", ValueKind::Bool, "Print the configuration that Envoy starts with, and exit."),
         gateway::DEREGISTER,
+        Flag::new("enable-config-gen-logging", ValueKind::Bool, COMPATIBLE),
         Flag::new("envoy-binary", ValueKind::Text("string"), "Path of Envoy. Defaults to envoy in $PATH."),
         Flag::new(
             "envoy-ready-bind-address",
@@ -54,11 +61,13 @@ pub const COMMAND: Command = Command {
             "Address where a sidecar answers /ready once it has its configuration. Needs -envoy-ready-bind-port.",
         ),
         Flag::new("envoy-ready-bind-port", ValueKind::Uint, "Port for -envoy-ready-bind-address."),
+        Flag::new("envoy-version", ValueKind::Text("string"), COMPATIBLE),
+        Flag::new("expose-servers", ValueKind::Bool, "Has no effect: servers do not connect through mesh gateways."),
         gateway::GATEWAY,
         Flag::new(
             "grpc-addr",
             ValueKind::Text("address"),
-            "Address of the agent's gRPC port; with https:// for port 8503. Also CONSUL_GRPC_ADDR. Defaults to the port that the agent reports.",
+            "Address of the agent's gRPC port; with https:// for port 8503. Also CONSUL_GRPC_ADDR. Defaults to the port that the agent reports, or 8502.",
         ),
         Flag::new(
             "grpc-ca-file",
@@ -66,11 +75,38 @@ pub const COMMAND: Command = Command {
             "CA certificates for gRPC with TLS. Also CONSUL_GRPC_CACERT.",
         ),
         Flag::new(
+            "grpc-ca-path",
+            ValueKind::Text("string"),
+            "Directory with CA certificates for gRPC with TLS. Also CONSUL_GRPC_CAPATH.",
+        ),
+        Flag::new("ignore-envoy-compatibility", ValueKind::Bool, COMPATIBLE),
+        Flag::new("mesh-gateway", ValueKind::Bool, "The same as -gateway mesh."),
+        Flag::new("no-central-config", ValueKind::Bool, "Ignore config entries in the bootstrap configuration."),
+        Flag::new(
             "node-name",
             ValueKind::Text("string"),
             "Node in the catalog with the registration of -proxy-id, for a proxy that is not registered with an agent.",
         ),
+        Flag::new("omit-deprecated-tags", ValueKind::Bool, COMPATIBLE),
         Flag::new("output", ValueKind::Text("path"), "With -bootstrap: write the configuration to this file instead."),
+        Flag::new(
+            "prometheus-backend-port",
+            ValueKind::Text("port"),
+            "Local port that serves the metrics for envoy_prometheus_bind_addr instead of Envoy.",
+        ),
+        Flag::new(
+            "prometheus-ca-file",
+            ValueKind::Text("path"),
+            "CA certificates for TLS on envoy_prometheus_bind_addr.",
+        ),
+        Flag::new("prometheus-ca-path", ValueKind::Text("path"), "Directory instead of -prometheus-ca-file."),
+        Flag::new(
+            "prometheus-cert-file",
+            ValueKind::Text("path"),
+            "Certificate for TLS on envoy_prometheus_bind_addr.",
+        ),
+        Flag::new("prometheus-key-file", ValueKind::Text("path"), "Key of -prometheus-cert-file."),
+        Flag::new("prometheus-scrape-path", ValueKind::Text("path"), "Path of the metrics. Defaults to /metrics."),
         Flag::new("proxy-id", ValueKind::Text("string"), "ID of the proxy's registration. Also CONNECT_PROXY_ID."),
         gateway::REGISTER,
         gateway::SERVICE,
@@ -91,9 +127,14 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
+    if parsed.is_set("expose-servers") {
+        eprintln!(
+            "warning: -expose-servers has no effect; the servers of all datacenters must reach each other directly"
+        );
+    }
     let found = with_agent(parsed, |client| async move {
         let bootstrap = bootstrap(parsed, &client).await.map_err(Failure::new)?;
-        let document = bootstrap.document().map_err(|error| Failure::new(error.to_string()))?;
+        let document = bootstrap.document(&variable).map_err(|error| Failure::new(error.to_string()))?;
         Ok(Report::line(serde_json::to_string_pretty(&document).unwrap_or_default()))
     })?;
     if parsed.is_set("bootstrap") {
@@ -127,133 +168,155 @@ fn start(parsed: &Parsed, configuration: &[u8]) -> String {
     format!("cannot start {binary}: {}; install Envoy or set -envoy-binary", command.exec())
 }
 
-async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String> {
-    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let given = |flag: &str, name: &str| parsed.text(flag).map(str::to_owned).or_else(|| variable(name));
-    let proxy_id = match (parsed.text("gateway"), given("proxy-id", "CONNECT_PROXY_ID")) {
-        (Some("mesh"), _) => {
-            return Err("mesh gateways need no Envoy: use `consul connect proxy -gateway mesh`".to_owned());
-        }
-        (Some(kind), None) => gateway::find(client, parsed, kind).await?,
-        (Some(kind), Some(_)) if parsed.is_set("register") => gateway::find(client, parsed, kind).await?,
-        (_, Some(id)) => id,
-        (None, None) => match given("sidecar-for", "CONNECT_SIDECAR_FOR") {
-            Some(instance) => sidecar_of(client, &instance).await?,
-            None => return Err("name the proxy with -sidecar-for, -proxy-id or -gateway".to_owned()),
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Returns the value of a flag, or else of an environment variable.
+fn given(parsed: &Parsed, flag: &str, name: &str) -> Option<String> {
+    parsed.text(flag).map(str::to_owned).or_else(|| variable(name))
+}
+
+/// Returns the ID of the proxy, after registering a gateway if requested.
+async fn proxy_id(parsed: &Parsed, client: &Client) -> Result<String, String> {
+    let gateway = parsed.text("gateway").or_else(|| parsed.is_set("mesh-gateway").then_some("mesh"));
+    match (gateway, given(parsed, "proxy-id", "CONNECT_PROXY_ID")) {
+        (Some(kind), id) if id.is_none() || parsed.is_set("register") => gateway::find(client, parsed, kind).await,
+        (_, Some(id)) => Ok(id),
+        (_, None) => match given(parsed, "sidecar-for", "CONNECT_SIDECAR_FOR") {
+            Some(instance) => sidecar_of(client, &instance).await,
+            None => Err("name the proxy with -sidecar-for, -proxy-id or -gateway".to_owned()),
         },
-    };
-    let node_name = parsed.text("node-name").unwrap_or_default().to_owned();
-    let registration = if node_name.is_empty() {
-        let found = read(client, "/v1/agent/service", &proxy_id).await?;
-        found.ok_or_else(|| format!("the agent has no service with the ID {proxy_id:?}"))?
-    } else {
-        catalog_proxy::find(client, &node_name, &proxy_id, parsed.text("wait")).await?
-    };
-    let registration = with_defaults(client, registration).await?;
+    }
+}
+
+/// Returns the registration of a proxy: with the agent, or in the catalog if the flags name a node.
+pub(super) async fn registration(parsed: &Parsed, client: &Client, id: &str) -> Result<Json, String> {
+    if let Some(node) = parsed.text("node-name") {
+        return catalog_proxy::find(client, node, id, parsed.text("wait")).await;
+    }
+    read(client, "/v1/agent/service", id).await?.ok_or_else(|| format!("the agent has no service with the ID {id:?}"))
+}
+
+async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String> {
+    let proxy_id = proxy_id(parsed, client).await?;
+    let mut registration = registration(parsed, client, &proxy_id).await?;
+    if !parsed.is_set("no-central-config") {
+        registration = with_defaults(client, registration).await?;
+    }
     let is_gateway = registration["Kind"] != model::CONNECT_PROXY;
     let service = if is_gateway { &registration["Service"] } else { &registration["Proxy"]["DestinationServiceName"] };
-    let service = service.as_str().unwrap_or_default().to_owned();
-    let admin = parsed.text("admin-bind").unwrap_or("localhost:19000").replacen("localhost", "127.0.0.1", 1);
-    let admin: SocketAddr = admin.parse().map_err(|_| format!("-admin-bind {admin:?} is not of the form IP:port"))?;
-    let ca_file = given("grpc-ca-file", "CONSUL_GRPC_CACERT");
-    let grpc_addr = given("grpc-addr", "CONSUL_GRPC_ADDR");
-    let mut agent_trust_domain = None;
-    let agent_ca = match ca_file {
-        Some(path) => Some(std::fs::read_to_string(&path).map_err(|error| format!("cannot read {path}: {error}"))?),
-        // The servers show a certificate of the mesh on their port for gRPC with TLS.
-        None if grpc_addr.as_ref().is_some_and(|address| address.starts_with("https://")) => {
-            let roots = read(client, "/v1/agent/connect/ca/roots", "").await?.unwrap_or_default();
-            agent_trust_domain = roots["TrustDomain"].as_str().map(str::to_owned);
-            let roots = roots["Roots"].as_array().into_iter().flatten();
-            Some(roots.filter_map(|root| root["RootCert"].as_str()).collect())
-        }
-        None => None,
+    let admin = parsed.text("admin-bind").unwrap_or("localhost:19000");
+    // Without a host, the interface must not be open to the network.
+    let local = admin.strip_prefix(':').map(|port| format!("localhost:{port}"));
+    let admin = bind_address(local.as_deref().unwrap_or(admin))
+        .ok_or_else(|| format!("-admin-bind {admin:?} is not of the form IP:port"))?;
+    let address = given(parsed, "grpc-addr", "CONSUL_GRPC_ADDR");
+    let ca_file = given(parsed, "grpc-ca-file", "CONSUL_GRPC_CACERT");
+    let ca = certificates(ca_file, given(parsed, "grpc-ca-path", "CONSUL_GRPC_CAPATH"))?;
+    let is_plain = ca.is_none() && address.as_ref().is_some_and(|address| !address.starts_with("https"));
+    let this_agent =
+        if is_plain && registration["Datacenter"].is_string() { Json::Null } else { this_agent(client).await? };
+    let http = given(parsed, "http-addr", "CONSUL_HTTP_ADDR").unwrap_or_default();
+    let ports =
+        GrpcPorts { given: address.as_deref(), http: &http, has_ca: ca.is_some(), reported: &this_agent["xDS"] };
+    let (agent, has_tls) = ports.choose()?;
+    let (agent_ca, agent_trust_domain) = match ca {
+        _ if !has_tls => (None, None),
+        Some(ca) => (Some(ca), None),
+        None => default_ca(parsed, client, &this_agent).await.map(|(ca, trust_domain)| (Some(ca), trust_domain))?,
     };
-    // The token of a service may not read the settings of the agent.
-    let is_known = grpc_addr.is_some() && registration["Datacenter"].is_string();
-    let this_agent = if is_known { None } else { read(client, "/v1/agent/self", "").await? }.unwrap_or_default();
     let datacenter = registration["Datacenter"].as_str().or(this_agent["Config"]["Datacenter"].as_str());
     Ok(Bootstrap {
         datacenter: datacenter.unwrap_or_default().to_owned(),
-        agent: grpc_address(grpc_addr.as_deref(), parsed, &this_agent["xDS"])?,
+        agent,
         agent_ca,
         agent_trust_domain,
-        // The registered address of a terminating gateway is that of its listener.
-        ready: match given_ready_address(parsed)? {
-            None if is_gateway && registration["Kind"] != model::TERMINATING_GATEWAY => ready_address(&registration),
-            given => given,
-        },
+        ready: ready_address(parsed, &registration)?,
         admin,
         admin_access_log: parsed.text("admin-access-log-path").unwrap_or("/dev/null").to_owned(),
         token: token(parsed, &variable)?,
         proxy_id,
-        node_name,
-        service,
-        config: registration["Proxy"].get("Config").cloned().unwrap_or_else(|| json!({})),
+        node_name: parsed.text("node-name").unwrap_or_default().to_owned(),
+        service: service.as_str().unwrap_or_default().to_owned(),
+        config: registration["Proxy"]["Config"].clone(),
+        prometheus: prometheus(parsed)?,
     })
 }
 
-/// Returns the address of the readiness endpoint from the flags.
-fn given_ready_address(parsed: &Parsed) -> Result<Option<SocketAddr>, String> {
-    let Some(port) = parsed.uint("envoy-ready-bind-port") else { return Ok(None) };
-    let port = u16::try_from(port).map_err(|_| format!("-envoy-ready-bind-port {port} is above 65535"))?;
-    let host = parsed.text("envoy-ready-bind-address").unwrap_or("127.0.0.1");
-    let host = host.parse().map_err(|_| format!("-envoy-ready-bind-address {host:?} is not an IP address"))?;
-    Ok(Some(SocketAddr::new(host, port)))
+/// Returns the settings of the agent; null if the token may not read them, like that of a service.
+async fn this_agent(client: &Client) -> Result<Json, String> {
+    match client.read("/v1/agent/self", "", &[], &QueryOptions::default()).await {
+        Ok(found) => Ok(found.rows.unwrap_or_default()),
+        Err(error) if error.status() == Some(403) => Ok(Json::Null),
+        Err(error) => Err(error.to_string()),
+    }
 }
 
-/// Returns the registered address, where a gateway serves its readiness endpoint.
-fn ready_address(registration: &Json) -> Option<SocketAddr> {
-    let (address, port) = (registration["Address"].as_str()?, registration["Port"].as_u64()?);
-    let ip = if address.is_empty() { Ipv4Addr::UNSPECIFIED.into() } else { address.parse::<IpAddr>().ok()? };
-    Some(SocketAddr::new(ip, u16::try_from(port).ok().filter(|port| *port > 0)?))
+/// Returns the CA certificates for gRPC if none are given, with the trust domain if they are the roots of the mesh. Servers
+/// show a certificate of the mesh, and clients one of the CA for HTTPS.
+async fn default_ca(parsed: &Parsed, client: &Client, this_agent: &Json) -> Result<(String, Option<String>), String> {
+    if this_agent["Config"]["Server"] == false
+        && let Some(ca) =
+            certificates(given(parsed, "ca-file", "CONSUL_CACERT"), given(parsed, "ca-path", "CONSUL_CAPATH"))?
+    {
+        return Ok((ca, None));
+    }
+    let roots = read(client, "/v1/agent/connect/ca/roots", "").await?.unwrap_or_default();
+    let all = roots["Roots"].as_array().into_iter().flatten().filter_map(|root| root["RootCert"].as_str()).collect();
+    Ok((all, roots["TrustDomain"].as_str().map(str::to_owned)))
 }
 
-async fn read(client: &Client, path: &str, name: &str) -> Result<Option<Json>, String> {
+/// Reads a file, or else all files in a directory; `None` if neither is given.
+fn certificates(file: Option<String>, directory: Option<String>) -> Result<Option<String>, String> {
+    let paths: Vec<std::path::PathBuf> = match (file, directory) {
+        (Some(file), _) => vec![file.into()],
+        (None, Some(directory)) => {
+            let entries = std::fs::read_dir(&directory).map_err(|error| format!("cannot read {directory}: {error}"))?;
+            entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()).collect()
+        }
+        (None, None) => return Ok(None),
+    };
+    let text =
+        |path| std::fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", Path::display(path)));
+    let all = paths.iter().map(|path| text(path.as_path())).collect::<Result<Vec<_>, _>>()?.join("\n");
+    // Envoy verifies nothing without one.
+    if all.contains("CERTIFICATE") { Ok(Some(all)) } else { Err(format!("no CA certificate found in {paths:?}")) }
+}
+
+fn prometheus(parsed: &Parsed) -> Result<Prometheus, String> {
+    let text = |flag: &str| parsed.text(flag).map(str::to_owned);
+    let ca = certificates(text("prometheus-ca-file"), text("prometheus-ca-path"))?;
+    let tls = match (ca, text("prometheus-cert-file"), text("prometheus-key-file")) {
+        (Some(ca), Some(cert_file), Some(key_file)) => Some(PrometheusTls { ca, cert_file, key_file }),
+        (None, None, None) => None,
+        _ => {
+            return Err(
+                "TLS needs all of -prometheus-ca-file, -prometheus-cert-file and -prometheus-key-file".to_owned()
+            );
+        }
+    };
+    Ok(Prometheus { path: text("prometheus-scrape-path"), backend_port: port(parsed, "prometheus-backend-port")?, tls })
+}
+
+/// Returns the address of the readiness endpoint. Gateways with listeners on other ports have it at their `-address`.
+fn ready_address(parsed: &Parsed, registration: &Json) -> Result<Option<SocketAddr>, String> {
+    let is_edge = [model::INGRESS_GATEWAY, model::API_GATEWAY].iter().any(|kind| registration["Kind"] == *kind);
+    let (host, port) = match (port(parsed, "envoy-ready-bind-port")?, parsed.text("address")) {
+        (Some(port), _) => (parsed.text("envoy-ready-bind-address").unwrap_or("127.0.0.1").to_owned(), port),
+        (None, Some(address)) if is_edge => gateway::split(address)?,
+        (None, None) if is_edge && parsed.is_set("register") => {
+            let port = registration["Port"].as_u64().and_then(|port| u16::try_from(port).ok());
+            (registration["Address"].as_str().unwrap_or_default().to_owned(), port.unwrap_or_default())
+        }
+        (None, _) => return Ok(None),
+    };
+    let address =
+        host.parse().ok().map(|host| SocketAddr::new(host, port)).or_else(|| bind_address(&format!("{host}:{port}")));
+    address.map(Some).ok_or_else(|| format!("cannot answer /ready at {host:?}, which is not an IP address"))
+}
+
+pub(super) async fn read(client: &Client, path: &str, name: &str) -> Result<Option<Json>, String> {
     let found = client.read(path, name, &[], &QueryOptions::default()).await;
     found.map(|found| found.rows).map_err(|error| error.to_string())
-}
-
-/// Returns the host and port of the agent's gRPC interface.
-fn grpc_address(given: Option<&str>, parsed: &Parsed, reported: &Json) -> Result<(String, u16), String> {
-    let Some(given) = given else {
-        let port = reported["Port"].as_i64().unwrap_or_default();
-        if port <= 0 {
-            return Err(format!("the agent serves no proxies: set ports.grpc = {GRPC_PORT} in its configuration"));
-        }
-        let http = parsed.text("http-addr").map(str::to_owned).or_else(|| std::env::var("CONSUL_HTTP_ADDR").ok());
-        let http = http.unwrap_or_default();
-        let host = http.rsplit("://").next().and_then(|address| address.rsplit_once(':')).map_or("", |(host, _)| host);
-        let host = if host.is_empty() || host == "localhost" { "127.0.0.1" } else { host };
-        return Ok((host.trim_matches(['[', ']']).to_owned(), u16::try_from(port).unwrap_or(GRPC_PORT)));
-    };
-    if let Some(path) = given.strip_prefix("unix://") {
-        return Ok((path.to_owned(), 0));
-    }
-    let bare = given.rsplit("://").next().unwrap_or_default();
-    let (host, port) =
-        bare.rsplit_once(':').ok_or_else(|| format!("-grpc-addr {given:?} is not of the form host:port"))?;
-    let port = port.parse().map_err(|_| format!("-grpc-addr {given:?} has no valid port"))?;
-    let host = if host.is_empty() || host == "localhost" { "127.0.0.1" } else { host };
-    Ok((host.trim_matches(['[', ']']).to_owned(), port))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_agent_reports_its_port() {
-        let address = |given: Option<&str>, http: &'static str, port: i64| {
-            let parsed = Parsed { flags: vec![("http-addr", http.to_owned())], args: Vec::new() };
-            grpc_address(given, &parsed, &json!({ "Port": port }))
-        };
-        let host = |host: &str, port| Ok((host.to_owned(), port));
-        assert_eq!(address(None, "http://10.0.0.1:8500", 8502), host("10.0.0.1", 8502));
-        assert_eq!(address(None, "https://[::1]:8501", 8502), host("::1", 8502));
-        assert_eq!(address(Some("localhost:9"), "x:1", -1), host("127.0.0.1", 9));
-        assert_eq!(address(Some("unix:///run/consul.sock"), "x:1", -1), host("/run/consul.sock", 0));
-        assert!(address(None, "x:1", -1).unwrap_err().contains("ports.grpc"));
-        assert!(address(Some("x"), "x:1", -1).unwrap_err().contains("host:port"));
-    }
 }

@@ -17,7 +17,7 @@ const DEREGISTER_AFTER: &str = "6h";
 pub(super) const GATEWAY: Flag = Flag::new(
     "gateway",
     ValueKind::Text("string"),
-    "Start Envoy as a gateway: \"api\", \"ingress\" or \"terminating\".",
+    "Start Envoy as a gateway: \"api\", \"ingress\", \"mesh\" or \"terminating\".",
 );
 pub(super) const REGISTER: Flag =
     Flag::new("register", ValueKind::Bool, "Register the gateway with the agent before it starts.");
@@ -29,8 +29,8 @@ pub(super) const SERVICE: Flag = Flag::new(
 pub(super) const ADDRESS: Flag = Flag::new(
     "address",
     ValueKind::Text("address"),
-    "Address in the registration of the gateway, where its health check asks for /ready. Defaults to port 8443 of the agent's \
-     address.",
+    "Address in the registration of the gateway. An ingress or API gateway answers /ready there. Defaults to port 8443 of \
+     the agent's address.",
 );
 pub(super) const WAN_ADDRESS: Flag = Flag::new(
     "wan-address",
@@ -64,7 +64,23 @@ pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result
     let id = parsed.text("proxy-id").unwrap_or(service);
     let (host, port) = match parsed.text("address") {
         Some(address) => split(address)?,
-        None => (agent_address(client).await?, PORT),
+        None => (String::new(), PORT),
+    };
+    let host = if host.is_empty() { agent_address(client).await? } else { host };
+    let mut addresses = Json::Null;
+    for given in parsed.values("bind-address") {
+        let named =
+            given.split_once('=').ok_or_else(|| format!("-bind-address {given:?} is not of the form NAME=IP:port"))?;
+        let (host, port) = split(named.1)?;
+        addresses[named.0] = json!({"Address": host, "Port": port});
+    }
+    let config = json!({"envoy_gateway_no_default_bind": true, "envoy_gateway_bind_addresses": addresses});
+    let settings = (!addresses.is_null()).then(|| json!({"Config": config}));
+    // The registered address may belong to a load balancer.
+    let bound = addresses.as_object().filter(|all| all.len() == 1).and_then(|all| all.values().next());
+    let checked = match bound.filter(|_| matches!(kind, MESH_GATEWAY | TERMINATING_GATEWAY)) {
+        Some(bound) => join(bound["Address"].as_str().unwrap_or_default(), bound["Port"].as_i64().unwrap_or_default()),
+        None => join(&host, port.into()),
     };
     let mut tagged = json!({"lan": {"Address": host, "Port": port}});
     if let Some(address) = parsed.text("wan-address") {
@@ -73,8 +89,9 @@ pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result
     }
     let registration = json!({
         "Kind": kind, "ID": id, "Name": service, "Address": host, "Port": port, "TaggedAddresses": tagged,
+        "Proxy": settings,
         "Check": {
-            "Name": format!("{kind} listening"), "TCP": join(&host, port.into()), "Interval": "10s",
+            "Name": format!("{kind} listening"), "TCP": checked, "Interval": "10s",
             "DeregisterCriticalServiceAfter": parsed.text("deregister-after-critical").unwrap_or(DEREGISTER_AFTER),
         },
     });
@@ -100,7 +117,7 @@ async fn agent_address(client: &Client) -> Result<String, String> {
 }
 
 /// Reads an address with an optional port. It may be a template such as `{{ GetInterfaceIP "eth0" }}:8443`.
-fn split(address: &str) -> Result<(String, u16), String> {
+pub(super) fn split(address: &str) -> Result<(String, u16), String> {
     let address = &sources::host().expand(address).map_err(|error| error.to_string())?;
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     let host = host.trim_matches(['[', ']']);

@@ -6,9 +6,11 @@ pub mod config;
 pub mod envoy;
 pub mod expose;
 mod gateway;
+mod grpc_address;
 pub mod intention;
 pub mod node_proxy;
 pub mod proxy;
+pub mod redirect_traffic;
 pub mod troubleshoot;
 
 use super::command::{Command, Run, Shared};

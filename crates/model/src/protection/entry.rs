@@ -1,6 +1,6 @@
 //! Protections in config entries that cannot be enforced.
 
-use super::{Extension, ExtensionKind, first_set, is_set, list, refusal, unsupported};
+use super::{Extension, ExtensionKind, invalid_override, is_set, list, refusal, unsupported};
 use crate::{ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Json};
 
 /// TLS 1.2 cipher suites of Envoy.
@@ -39,13 +39,13 @@ pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
     let fields = Json::Object(entry.fields.clone());
     let request_limits = "; use limits.request_limits in the configuration of the servers";
     let field = match entry.kind {
-        EntryKind::ServiceIntentions => find(&fields, &["JWT", "SamenessGroup"], is_set),
-        EntryKind::ServiceDefaults | EntryKind::ProxyDefaults => unsupported(&fields).or_else(|| {
+        EntryKind::ServiceIntentions => find(&fields, &["SamenessGroup"], is_set),
+        EntryKind::ServiceDefaults | EntryKind::ProxyDefaults => {
             let upstreams = &fields["UpstreamConfig"];
             let mut upstreams = list(&upstreams["Overrides"]).iter().chain([&upstreams["Defaults"]]);
-            let key = upstreams.find_map(|upstream| first_set(upstream, &["EnvoyListenerJSON", "EnvoyClusterJSON"]));
-            key.map(|key| format!("UpstreamConfig.{key}"))
-        }),
+            let error = upstreams.find_map(|it| invalid_override(it, &["EnvoyListenerJSON", "EnvoyClusterJSON"]));
+            return unsupported(&fields).or(error.map(|error| format!("UpstreamConfig.{error}")));
+        }
         EntryKind::Mesh => return mesh_refusal(&fields),
         EntryKind::ControlPlaneRequestLimit => {
             return (fields["Mode"] == "enforcing").then(|| format!("Mode enforcing is not supported{request_limits}"));
@@ -61,8 +61,9 @@ pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
         }
         // Gateways deny the traffic that needs an unsupported setting of these; see `entry_warning`.
         EntryKind::ApiGateway | EntryKind::HttpRoute | EntryKind::TcpRoute => None,
-        // Only settings that are refused, or proxies that cannot connect, would use these.
-        EntryKind::JwtProvider | EntryKind::InferenceGateway => None,
+        EntryKind::JwtProvider => find(&fields, &["CaCertificateProviderInstance"], is_set),
+        // Only proxies that cannot connect would use it.
+        EntryKind::InferenceGateway => None,
         // Everything that protects in these is enforced.
         EntryKind::ExportedServices
         | EntryKind::FileSystemCertificate
@@ -82,8 +83,9 @@ pub fn entry_warning(entry: &ConfigEntry) -> Option<String> {
     if let Some(extension) = Extension::all(&fields).find(|extension| extension.kind == ExtensionKind::Dispensable) {
         return Some(format!("the config entry {kind}/{name} has {}, which has no effect", extension.field()));
     }
-    let of_gateways = [EntryKind::IngressGateway, EntryKind::ApiGateway, EntryKind::HttpRoute, EntryKind::TcpRoute];
-    let field = find(&fields, &["SDS", "JWT", "ExtAuthz", "ExtProc"], is_set).filter(|_| of_gateways.contains(kind))?;
+    let is_route = matches!(kind, EntryKind::HttpRoute | EntryKind::TcpRoute);
+    let names: &[&str] = if is_route { &["SDS", "ExtAuthz", "ExtProc"] } else { &["ExtAuthz"] };
+    let field = find(&fields, names, is_set).filter(|_| is_route || *kind == EntryKind::ApiGateway)?;
     Some(format!(
         "the config entry {kind}/{name} has {field}, which is not supported: the gateway denies the traffic that needs it"
     ))

@@ -1,5 +1,6 @@
 //! Extensions of Envoy (`EnvoyExtensions`).
 
+use super::authorization::ExternalAuthorization;
 use super::{list, plain, setting};
 use crate::{API_GATEWAY, CONNECT_PROXY, INGRESS_GATEWAY, Json, MESH_GATEWAY, TERMINATING_GATEWAY};
 
@@ -8,6 +9,8 @@ const LUA: [&str; 3] = ["proxytype", "listener", "script"];
 /// Arguments of `builtin/http/localratelimit`, without case and underscores.
 const RATE_LIMIT: [&str; 7] =
     ["proxytype", "listener", "maxtokens", "tokensperfill", "fillinterval", "filterenabled", "filterenforced"];
+/// Arguments of `builtin/ext-authz`, without case and underscores.
+const AUTHORIZATION: [&str; 3] = ["proxytype", "listenertype", "config"];
 
 /// Direction of traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +28,10 @@ pub enum ExtensionKind {
     Lua,
     /// A limit on the rate of requests.
     RateLimit,
+    /// Authorization of requests or connections by a gRPC service.
+    GrpcAuthorization,
+    /// Authorization of requests by an HTTP service.
+    HttpAuthorization,
     /// Not supported, but neither required nor able to protect anything.
     Dispensable,
     /// Not supported, or with arguments that are not.
@@ -78,6 +85,11 @@ impl Extension {
         let kind = match name {
             "builtin/lua" if is_understood(&LUA) => ExtensionKind::Lua,
             "builtin/http/localratelimit" if is_understood(&RATE_LIMIT) => ExtensionKind::RateLimit,
+            "builtin/ext-authz" if is_understood(&AUTHORIZATION) => match ExternalAuthorization::read(arguments) {
+                Ok(settings) if settings.grpc_service.is_some() => ExtensionKind::GrpcAuthorization,
+                Ok(_) => ExtensionKind::HttpAuthorization,
+                Err(_) => ExtensionKind::Unsupported,
+            },
             "builtin/otel-access-logging" | "builtin/aws/lambda" if !is_required => ExtensionKind::Dispensable,
             _ => ExtensionKind::Unsupported,
         };
@@ -98,8 +110,15 @@ impl Extension {
     }
 
     /// Returns how messages name the extension.
-    pub(super) fn field(&self) -> String {
-        let is_known = matches!(self.name.as_str(), "builtin/lua" | "builtin/http/localratelimit");
+    #[must_use]
+    pub fn field(&self) -> String {
+        if self.name == "builtin/ext-authz"
+            && let Err(cause) = ExternalAuthorization::read(&self.arguments)
+        {
+            return format!("EnvoyExtensions {:?} with these Arguments ({cause})", self.name);
+        }
+        let is_known =
+            matches!(self.name.as_str(), "builtin/lua" | "builtin/http/localratelimit" | "builtin/ext-authz");
         let detail = if is_known && self.kind == ExtensionKind::Unsupported { " with these Arguments" } else { "" };
         format!("EnvoyExtensions {:?}{detail}", self.name)
     }

@@ -89,6 +89,8 @@ pub(super) fn entry(caller: &Caller, kind: EntryKind, name: &str, level: Level) 
         EntryKind::IngressGateway | EntryKind::TerminatingGateway if level == Read => {
             caller.require(Service, name, level)
         }
+        // The proxy of any service may have to verify tokens.
+        EntryKind::JwtProvider if level == Read && caller.allows_some(Service, Change) => Ok(()),
         EntryKind::ServiceIntentions => caller.require(IntentionRight, name, level),
         EntryKind::ServiceDefaults
         | EntryKind::ServiceResolver

@@ -63,6 +63,15 @@ pub(super) fn check_put(view: &View, entry: &ConfigEntry) -> Result<(), String> 
             entry.kind, entry.name
         ));
     }
+    let is_permissive = |entry: &ConfigEntry| entry.text("MutualTLSMode") == "permissive";
+    let allows = |mesh: &ConfigEntry| mesh.fields.get("AllowEnablingPermissiveMutualTLS") == Some(&Json::Bool(true));
+    if is_permissive(entry)
+        && !view.config_entry(entry.kind, &entry.name).is_some_and(|old| is_permissive(old))
+        && !view.config_entry(EntryKind::Mesh, "mesh").is_some_and(|mesh| allows(mesh))
+    {
+        let needed = "AllowEnablingPermissiveMutualTLS=true in the mesh config entry";
+        return Err(format!("cannot set MutualTLSMode=permissive without {needed}"));
+    }
     check(view, entry.kind, &entry.name, Some(entry))
 }
 

@@ -126,7 +126,9 @@ pub(super) fn checked(view: &View, given: &Intention, existing: Option<&Intentio
     intention.precedence = intention.computed_precedence();
     let mut entry = intention.new_entry();
     entry.set_sources(vec![intention.source()]);
-    entry.fields.insert("JWT".to_owned(), intention.jwt.clone());
+    if model::protection::is_set(&intention.jwt) {
+        return Err("JWT must not be specified: it belongs to the service-intentions config entry".to_owned());
+    }
     model::protection::entry_refusal(&entry).map_or(Ok(intention), Err)
 }
 

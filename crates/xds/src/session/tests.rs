@@ -94,7 +94,7 @@ fn a_rejected_resource_is_sent_once_and_the_others_are_used() {
 }
 
 #[test]
-fn clusters_are_removed_after_the_listeners_that_refer_to_them() {
+fn clusters_are_added_before_and_removed_after_the_listeners_that_refer_to_them() {
     let mut stream = Stream::default();
     stream.set(Kind::Cluster, &[("a", "")]);
     stream.set(Kind::Listener, &[("l", "")]);
@@ -104,8 +104,8 @@ fn clusters_are_removed_after_the_listeners_that_refer_to_them() {
     stream.acknowledge(Kind::Listener, None);
     stream.set(Kind::Cluster, &[("b", "")]);
     stream.set(Kind::Listener, &[]);
-    assert_eq!(stream.respond(), ["cluster +b", "listener -l"]);
-    assert!(stream.acknowledge(Kind::Cluster, None).is_empty());
+    assert_eq!(stream.respond(), ["cluster +b"]);
+    assert_eq!(stream.acknowledge(Kind::Cluster, None), ["listener -l"]);
     assert_eq!(stream.acknowledge(Kind::Listener, None), ["cluster -a"]);
 }
 

@@ -1,0 +1,212 @@
+//! `consul connect redirect-traffic`: sends the TCP connections of a network namespace through a transparent proxy.
+
+use std::collections::BTreeSet;
+use std::io::Write as _;
+use std::net::IpAddr;
+use std::process::{self, Stdio};
+
+use client::Client;
+use model::protection::{decode, setting};
+use model::{Json, ProxySettings};
+use proxy::registration::with_defaults;
+
+use super::envoy::{read, registration};
+use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::connect::with_agent;
+use crate::flags::{Flag, Parsed, ValueKind};
+
+/// Table of nftables with the rules.
+const TABLE: &str = "inet concord-proxy";
+const DNS_PORT: u16 = 53;
+
+/// The row.
+pub const COMMAND: Command = Command {
+    name: "connect redirect-traffic",
+    synopsis: "Redirects the traffic of a network namespace to a transparent proxy",
+    usage: "[options]",
+    about: "Redirects incoming and outgoing TCP connections to Envoy, which must run as another user than its service. It \
+            needs the program nft and CAP_NET_ADMIN. Each call replaces the rules of the previous one.\n\n    $ consul \
+            connect redirect-traffic -proxy-id web-sidecar-proxy -proxy-uid 1234",
+    flags: &[
+        Flag::new("consul-dns-ip", ValueKind::Text("address"), "Address to which DNS queries are redirected."),
+        Flag::new("consul-dns-port", ValueKind::Uint, "Port to which DNS queries for -consul-dns-ip are redirected."),
+        Flag::new(
+            "exclude-inbound-port",
+            ValueKind::Text("port"),
+            "Port or range that callers reach directly. Repeatable.",
+        ),
+        Flag::new("exclude-outbound-cidr", ValueKind::Text("cidr"), "Network that is called directly. Repeatable."),
+        Flag::new(
+            "exclude-outbound-port",
+            ValueKind::Text("port"),
+            "Port or range that is called directly. Repeatable.",
+        ),
+        Flag::new("exclude-uid", ValueKind::Uint, "User whose connections are not redirected. Repeatable."),
+        Flag::new("netns", ValueKind::Text("path"), "File of the network namespace. Defaults to that of this process."),
+        Flag::new("node-name", ValueKind::Text("string"), "Node in the catalog with the registration of -proxy-id."),
+        Flag::new("proxy-id", ValueKind::Text("string"), "ID of the proxy's registration, which has its ports."),
+        Flag::new("proxy-inbound-port", ValueKind::Uint, "Without -proxy-id: port of the proxy for callers."),
+        Flag::new(
+            "proxy-outbound-port",
+            ValueKind::Uint,
+            "Without -proxy-id: port of the proxy for outgoing connections. Defaults to 15001.",
+        ),
+        Flag::new("proxy-uid", ValueKind::Uint, "User ID of the proxy. Required."),
+    ],
+    shared: Shared::Http,
+    run: Run::Once(run),
+};
+
+/// Ports of a proxy.
+struct Ports {
+    inbound: u16,
+    outbound: u16,
+    /// Ports that it serves without mutual TLS: metrics and exposed paths.
+    plain: BTreeSet<u16>,
+}
+
+fn run(parsed: &Parsed) -> Outcome {
+    if parsed.uint("proxy-uid").is_none() {
+        return Err(Failure::new("-proxy-uid is required"));
+    }
+    let port = |flag: &str| port(parsed, flag).map_err(Failure::new);
+    let redirect = |ports: &Ports| {
+        rules(parsed, ports).and_then(|rules| apply(parsed.text("netns"), &rules)).map_err(Failure::new)?;
+        Ok(Report::line("Successfully applied traffic redirection rules"))
+    };
+    match (parsed.text("proxy-id"), port("proxy-inbound-port")?, port("proxy-outbound-port")?) {
+        (Some(id), None, None) => with_agent(parsed, |client| async move {
+            redirect(&registered_ports(parsed, &client, id).await.map_err(Failure::new)?)
+        }),
+        (None, Some(inbound), outbound) => {
+            redirect(&Ports { inbound, outbound: outbound.unwrap_or(xds::OUTBOUND_PORT), plain: BTreeSet::new() })
+        }
+        (None, None, _) => Err(Failure::new("either -proxy-id or -proxy-inbound-port is required")),
+        (Some(_), ..) => {
+            Err(Failure::new("-proxy-id cannot be combined with -proxy-inbound-port or -proxy-outbound-port"))
+        }
+    }
+}
+
+/// Reads a flag with a port; `None` if it is zero or not given.
+pub(super) fn port(parsed: &Parsed, flag: &str) -> Result<Option<u16>, String> {
+    let given = parsed.text(flag).filter(|given| *given != "0");
+    given.map(|given| given.parse().map_err(|_| format!("-{flag} {given:?} is not a port"))).transpose()
+}
+
+async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<Ports, String> {
+    let registration = with_defaults(client, registration(parsed, client, id).await?).await?;
+    if registration["Kind"] != model::CONNECT_PROXY {
+        return Err(format!("the service {id:?} is not a sidecar proxy"));
+    }
+    let (settings, config) = (&registration["Proxy"], &registration["Proxy"]["Config"]);
+    let open = |port: &Json| decode::<u16>(port).ok().filter(|port| *port > 0);
+    let metrics = ["envoy_prometheus_bind_addr", "envoy_stats_bind_addr"].into_iter();
+    let metrics = metrics.filter_map(|name| xds::bootstrap::bind_address(setting(config, name).as_str()?));
+    let mut plain: BTreeSet<u16> = metrics.map(|address| address.port()).collect();
+    let ProxySettings { expose, destination_service_id, .. } = decode(settings).map_err(|error| error.to_string())?;
+    plain.extend(expose.paths.iter().filter_map(|path| u16::try_from(path.listener_port).ok()));
+    if settings["Expose"]["Checks"] == true && parsed.text("node-name").is_none() {
+        let checks = read(client, "/v1/agent/checks", "").await?.unwrap_or_default();
+        let checks = checks.as_object().into_iter().flatten().map(|(_, check)| check);
+        let own = checks.filter(|check| check["ServiceID"] == destination_service_id.as_str());
+        plain.extend(own.filter_map(|check| open(&check["ExposedPort"])));
+    }
+    let inbound = open(&setting(config, "bind_port")).or_else(|| open(&registration["Port"]));
+    let inbound = inbound.ok_or_else(|| format!("the proxy {id:?} has no port"))?;
+    Ok(Ports { inbound, outbound: xds::outbound_port(settings), plain })
+}
+
+/// Returns the rules in the language of `nft`. Each value is parsed first, so that none can add rules of its own.
+fn rules(parsed: &Parsed, Ports { inbound, outbound, plain }: &Ports) -> Result<String, String> {
+    let each = |flag: &str, rule: &dyn Fn(&str) -> Option<String>| -> Result<String, String> {
+        let line = |given: &str| rule(given).ok_or_else(|| format!("-{flag} {given:?} is invalid"));
+        parsed.values(flag).map(|given| Ok(format!("{} return\n", line(given)?))).collect()
+    };
+    let user = |given: &str| Some(format!("meta skuid {}", given.parse::<u32>().ok()?));
+    let users = each("proxy-uid", &user)? + &each("exclude-uid", &user)?;
+    let direct = each("exclude-outbound-port", &to_ports)? + &each("exclude-outbound-cidr", &to_network)?;
+    let plain: String = plain.iter().map(|port| format!("tcp dport {port} return\n")).collect();
+    let (open, dns) = (each("exclude-inbound-port", &to_ports)?, dns_rule(parsed)?);
+    Ok(format!(
+        "add table {TABLE}
+        delete table {TABLE}
+        table {TABLE} {{
+            chain output {{
+                type nat hook output priority -100;
+                {dns}
+                {users}{direct}
+                ip daddr 127.0.0.0/8 return
+                ip6 daddr ::1 return
+                meta l4proto tcp redirect to :{outbound}
+            }}
+            chain prerouting {{
+                type nat hook prerouting priority -100;
+                {plain}{open}
+                meta l4proto tcp redirect to :{inbound}
+            }}
+        }}\n"
+    ))
+}
+
+fn to_ports(given: &str) -> Option<String> {
+    let (first, last) = given.split_once([':', '-']).unwrap_or((given, given));
+    let (first, last) = (first.parse::<u16>().ok()?, last.parse::<u16>().ok()?);
+    (first <= last).then(|| format!("tcp dport >= {first} tcp dport <= {last}"))
+}
+
+fn to_network(given: &str) -> Option<String> {
+    let (address, length) = given.split_once('/').map_or((given, None), |(address, length)| (address, Some(length)));
+    let address: IpAddr = address.parse().ok()?;
+    let length = length.map(str::parse::<u8>).transpose().ok()?.map(|length| format!("/{length}")).unwrap_or_default();
+    Some(format!("{} daddr {address}{length}", family(address)))
+}
+
+fn family(address: IpAddr) -> &'static str {
+    if address.is_ipv4() { "ip" } else { "ip6" }
+}
+
+/// Returns the rule for DNS. As in Consul, a port redirects only the queries that are sent to the given address.
+fn dns_rule(parsed: &Parsed) -> Result<String, String> {
+    let (given, port) = (parsed.text("consul-dns-ip"), port(parsed, "consul-dns-port")?);
+    let address: IpAddr = given.unwrap_or("127.0.0.1").parse().map_err(|_| "-consul-dns-ip is not an IP address")?;
+    let (queries, family) = (format!("meta l4proto {{ tcp, udp }} th dport {DNS_PORT}"), family(address));
+    Ok(match (given, port) {
+        (None, None) => String::new(),
+        (Some(_), None) => format!("{queries} dnat {family} to {address}"),
+        (_, Some(port)) => {
+            format!("{family} daddr {address} {queries} dnat {family} to {}", std::net::SocketAddr::new(address, port))
+        }
+    })
+}
+
+/// Applies all rules, or none.
+fn apply(namespace: Option<&str>, rules: &str) -> Result<(), String> {
+    let program = if namespace.is_some() { "nsenter" } else { "nft" };
+    let mut command = process::Command::new(program);
+    if let Some(namespace) = namespace {
+        command.arg(format!("--net={namespace}")).args(["--", "nft"]);
+    }
+    let started = command.args(["-f", "-"]).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let mut child = started.map_err(|error| format!("cannot start {program}: {error}; install it"))?;
+    let written = child.stdin.take().map(|mut input| input.write_all(rules.as_bytes()));
+    let output = child.wait_with_output().map_err(|error| format!("cannot wait for {program}: {error}"))?;
+    if !output.status.success() {
+        return Err(format!("cannot apply the rules: {}", String::from_utf8_lossy(&output.stderr).trim()));
+    }
+    written.transpose().map(drop).map_err(|error| format!("cannot pass the rules to {program}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_cannot_add_rules() {
+        let ports = Ports { inbound: 1, outbound: 2, plain: BTreeSet::new() };
+        for flag in ["exclude-inbound-port", "exclude-outbound-cidr", "exclude-uid", "consul-dns-ip"] {
+            let parsed = Parsed { flags: vec![(flag, "1; flush ruleset".to_owned())], args: Vec::new() };
+            assert!(rules(&parsed, &ports).unwrap_err().contains(flag));
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Filters of connections and requests. All listeners of sidecars and gateways get them here.
+
+use model::Json;
+use model::protection::{Direction, decode, limit};
+use serde_json::json;
+
+use crate::envoy::{extension, separate_filter, this_stream};
+use crate::inputs::InputKey;
+use crate::intentions::{HTTP_FILTER, NETWORK_FILTER};
+use crate::settings::{ProxyConfig, RequestNormalization, milliseconds};
+use crate::snapshot::Snapshot;
+use crate::{extensions, jwt, rate_limits, routes};
+
+const TCP_PROXY: &str = "envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy";
+pub(crate) const HTTP_MANAGER: &str =
+    "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager";
+
+/// A service whose callers a sidecar or a terminating gateway admits.
+pub(crate) struct Inbound<'a> {
+    pub snapshot: &'a Snapshot<'a>,
+    pub service: &'a str,
+    /// Settings of its proxy, merged with central configuration, and their `Config`.
+    pub settings: &'a Json,
+    pub config: &'a ProxyConfig,
+    /// Input with its intentions.
+    pub intentions: InputKey,
+    /// Name of the resource that enforces them.
+    pub filter_name: String,
+}
+
+impl Inbound<'_> {
+    /// Returns all filters for its connections. `action` has the cluster, and further settings for requests.
+    pub(crate) fn filters(&self, statistics: &str, mut action: Json) -> Vec<Json> {
+        let idle_timeout = self.config.local_idle_timeout_ms.map(milliseconds);
+        let mut filters = self.connection_guards();
+        if !self.config.is_http() {
+            let mut proxy = tcp_proxy(self.snapshot, statistics, action["cluster"].as_str().unwrap_or_default());
+            proxy["typed_config"]["idle_timeout"] = idle_timeout.into();
+            filters.push(proxy);
+            return filters;
+        }
+        if let Some(timeout) = self.config.local_request_timeout_ms.filter(|_| action["timeout"].is_null()) {
+            action["timeout"] = milliseconds(timeout).into();
+        }
+        action["idle_timeout"] = idle_timeout.into();
+        let mut manager = http_manager(self.snapshot, statistics, Vec::new());
+        manager["route_config"] = routes::configuration(statistics, &rate_limits::routes(self.settings, &action));
+        self.guard_requests(&mut manager);
+        filters.push(extension("http", HTTP_MANAGER, manager));
+        filters
+    }
+
+    /// Returns the filters that decide about a connection.
+    pub(crate) fn connection_guards(&self) -> Vec<Json> {
+        let mut filters = Vec::from_iter(connection_limit(self.settings));
+        if !self.config.is_http() {
+            filters.push(separate_filter(&self.filter_name, NETWORK_FILTER));
+            filters.extend(extensions::network_filters(self.snapshot, self.settings, Direction::Inbound));
+        }
+        filters
+    }
+
+    /// Adds everything that decides about a request to an HTTP manager, before the filters that it has.
+    pub(crate) fn guard_requests(&self, manager: &mut Json) {
+        let snapshot = self.snapshot;
+        let mut filters = Vec::new();
+        if jwt::has_providers(snapshot.inputs) {
+            let intentions = snapshot.intentions(&self.intentions, self.service).unwrap_or_default();
+            filters.extend(jwt::filter(snapshot.inputs, &jwt::providers_of(&intentions)));
+        }
+        filters.push(separate_filter(&self.filter_name, HTTP_FILTER));
+        filters.extend(rate_limits::filter(self.settings));
+        filters.extend(extensions::http_filters(snapshot, self.settings, Direction::Inbound));
+        filters.extend(manager["http_filters"].as_array().into_iter().flatten().cloned());
+        manager["http_filters"] = filters.into();
+        if let Some(kilobytes) = limit(&self.settings["Config"], "max_request_headers_kb") {
+            manager["max_request_headers_kb"] = kilobytes.into();
+        }
+        // Callers cannot claim another identity than that of their certificate.
+        let forwards = snapshot.mesh["HTTP"]["SanitizeXForwardedClientCert"] != true;
+        manager["forward_client_cert_details"] = if forwards { "SANITIZE_SET" } else { "SANITIZE" }.into();
+        manager["set_current_client_cert_details"] =
+            json!({"subject": true, "cert": true, "chain": true, "dns": true, "uri": true});
+        normalize_requests(snapshot, manager);
+    }
+}
+
+/// Adds the settings of the `mesh` entry for incoming requests. As in Consul, only RFC 3986 applies by default.
+pub(crate) fn normalize_requests(snapshot: &Snapshot<'_>, manager: &mut Json) {
+    let RequestNormalization {
+        insecure_disable_path_normalization,
+        merge_slashes,
+        path_with_escaped_slashes_action,
+        headers_with_underscores_action,
+    } = decode(&snapshot.mesh["HTTP"]["Incoming"]["RequestNormalization"]).unwrap_or_default();
+    manager["normalize_path"] = (!insecure_disable_path_normalization).into();
+    if merge_slashes {
+        manager["merge_slashes"] = true.into();
+    }
+    if let Some(action) = path_with_escaped_slashes_action {
+        manager["path_with_escaped_slashes_action"] = action.into();
+    }
+    if let Some(action) = headers_with_underscores_action {
+        let mut options = crate::overrides::fields(manager["common_http_protocol_options"].take());
+        options["headers_with_underscores_action"] = action.into();
+        manager["common_http_protocol_options"] = options;
+    }
+}
+
+/// Returns the filter that limits the connections to a proxy with these settings, if it has a limit.
+pub(crate) fn connection_limit(settings: &Json) -> Option<Json> {
+    let connections = limit(&settings["Config"], "max_inbound_connections")?;
+    let message = "envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit";
+    let limit = json!({"stat_prefix": "inbound_connection_limit", "max_connections": connections});
+    Some(extension("connection_limit", message, limit))
+}
+
+/// Returns the filters for connections into the mesh.
+pub(crate) fn outbound_connections(snapshot: &Snapshot<'_>, statistics: &str, cluster: &str) -> Vec<Json> {
+    let mut filters = extensions::network_filters(snapshot, &snapshot.settings, Direction::Outbound);
+    filters.push(tcp_proxy(snapshot, statistics, cluster));
+    filters
+}
+
+/// Returns the HTTP manager for requests into the mesh, whose routes are a resource of their own. `guards` come first.
+pub(crate) fn outbound_requests(
+    snapshot: &Snapshot<'_>,
+    statistics: &str,
+    routes: &str,
+    mut guards: Vec<Json>,
+) -> Json {
+    guards.extend(extensions::http_filters(snapshot, &snapshot.settings, Direction::Outbound));
+    let mut manager = http_manager(snapshot, statistics, guards);
+    manager["rds"] = json!({"config_source": this_stream(), "route_config_name": routes});
+    manager
+}
+
+pub(crate) fn tcp_proxy(snapshot: &Snapshot<'_>, statistics: &str, cluster: &str) -> Json {
+    let settings = json!({"stat_prefix": statistics, "cluster": cluster, "access_log": snapshot.access_logs()});
+    extension("tcp", TCP_PROXY, settings)
+}
+
+/// Returns the settings that every HTTP listener has, with these filters before the router.
+pub(crate) fn http_manager(snapshot: &Snapshot<'_>, statistics: &str, mut filters: Vec<Json>) -> Json {
+    filters.push(extension("router", "envoy.extensions.filters.http.router.v3.Router", json!({})));
+    // As in Consul, the tracer of the bootstrap configuration only continues the traces that callers have started.
+    let of_bootstrap = || snapshot.config.envoy_tracing_json.as_ref().map(|_| json!({"random_sampling": {}}));
+    json!({
+        "stat_prefix": statistics,
+        "access_log": snapshot.access_logs(),
+        "max_request_headers_kb": limit(&snapshot.settings["Config"], "max_request_headers_kb"),
+        "upgrade_configs": [{"upgrade_type": "websocket"}],
+        "tracing": snapshot.config.envoy_listener_tracing_json.clone().map(|own| own.0).or_else(of_bootstrap),
+        "http_filters": filters,
+    })
+}

@@ -1,0 +1,104 @@
+//! Mesh gateways: pass connections on without decrypting them. The server name of a connection is the name of a cluster in
+//! this datacenter, or ends with another datacenter, whose gateways get the connection.
+
+use model::protection::{Extension, ExtensionKind};
+use model::{EntryKind, Json, MESH_GATEWAY, same_name};
+use serde::Deserialize as _;
+use serde_json::json;
+
+use crate::clusters::{self, TargetCluster};
+use crate::envoy::{extension, text};
+use crate::filters;
+use crate::gateway::Resolver;
+use crate::inputs::InputKey;
+use crate::settings::ProxyConfig;
+use crate::snapshot::Snapshot;
+
+const RESOLVERS: InputKey = InputKey::ConfigEntries { kind: EntryKind::ServiceResolver };
+/// Inputs from which all others follow.
+pub(crate) const FIRST_INPUTS: [InputKey; 3] = [InputKey::ServiceNames, InputKey::Datacenters, RESOLVERS];
+
+/// Returns the inputs with the addresses of all destinations.
+pub(crate) fn inputs(snapshot: &Snapshot<'_>) -> Vec<InputKey> {
+    let mut keys: Vec<InputKey> =
+        other_datacenters(snapshot).into_iter().map(|datacenter| InputKey::Gateways { datacenter }).collect();
+    for (service, resolver) in services(snapshot) {
+        let datacenter = &snapshot.proxy.datacenter;
+        keys.extend(
+            resolver.all_subsets().map(|(_, subset)| InputKey::instances(&service, datacenter, &subset.filter)),
+        );
+    }
+    keys
+}
+
+fn other_datacenters(snapshot: &Snapshot<'_>) -> Vec<String> {
+    let mut all = Vec::<String>::deserialize(snapshot.inputs.json(&InputKey::Datacenters)).unwrap_or_default();
+    all.retain(|datacenter| *datacenter != snapshot.proxy.datacenter);
+    all
+}
+
+fn services(snapshot: &Snapshot<'_>) -> Vec<(String, Resolver)> {
+    let resolvers = snapshot.inputs.json(&RESOLVERS);
+    let with_resolver = |service: String| {
+        let own = resolvers.as_array().into_iter().flatten().find(|entry| same_name(text(entry, "Name"), &service));
+        (service, own.map(Resolver::read).unwrap_or_default())
+    };
+    snapshot.service_names().into_iter().map(with_resolver).collect()
+}
+
+/// Returns the end of all server names in a datacenter, which is also the name of the cluster with its gateways.
+fn suffix(snapshot: &Snapshot<'_>, datacenter: &str) -> String {
+    format!("{datacenter}.internal.{}", snapshot.trust_domain).to_lowercase()
+}
+
+/// Returns the extension because of which the gateway passes nothing on: it cannot look into connections.
+pub(crate) fn blocked_by(snapshot: &Snapshot<'_>) -> Option<String> {
+    let is_lost = |it: &Extension| it.proxy_kind == Some(MESH_GATEWAY) && it.kind != ExtensionKind::Dispensable;
+    Extension::all(&snapshot.settings).find(is_lost).map(|extension| extension.field())
+}
+
+/// Returns the filter chains. Each requires a name of the mesh, so that callers cannot choose any other cluster.
+pub(crate) fn chains(snapshot: &Snapshot<'_>) -> Vec<Json> {
+    if blocked_by(snapshot).is_some() {
+        return Vec::new();
+    }
+    let chain = |datacenter: &String| {
+        let (suffix, is_local) = (suffix(snapshot, datacenter), *datacenter == snapshot.proxy.datacenter);
+        let mut all = Vec::from_iter(filters::connection_limit(&snapshot.settings));
+        let message = "envoy.extensions.filters.network.sni_cluster.v3.SniCluster";
+        all.extend(is_local.then(|| extension("sni_cluster", message, json!({}))));
+        let place = if is_local { "local" } else { "remote" };
+        all.push(filters::tcp_proxy(snapshot, &format!("mesh_gateway_{place}.{datacenter}"), &suffix));
+        json!({"filter_chain_match": {"server_names": [format!("*.{suffix}")]}, "filters": all})
+    };
+    other_datacenters(snapshot).iter().chain([&snapshot.proxy.datacenter]).map(chain).collect()
+}
+
+/// Returns the clusters of the local services and of the other datacenters.
+pub(crate) fn targets(snapshot: &Snapshot<'_>) -> Vec<TargetCluster> {
+    let mut all = Vec::new();
+    for datacenter in other_datacenters(snapshot) {
+        let name = suffix(snapshot, &datacenter);
+        let endpoints = clusters::healthy(&snapshot.inputs.json(&InputKey::Gateways { datacenter }), true, false);
+        let options = keepalive(&snapshot.config);
+        all.push(TargetCluster { options, ..Resolver::default().cluster(snapshot, name, endpoints) });
+    }
+    let datacenter = &snapshot.proxy.datacenter;
+    for (service, resolver) in services(snapshot) {
+        for (name, subset) in resolver.all_subsets() {
+            let rows = snapshot.inputs.json(&InputKey::instances(&service, datacenter, &subset.filter));
+            let name = snapshot.server_name(name, &service, datacenter).to_lowercase();
+            all.push(resolver.cluster(snapshot, name, clusters::healthy(&rows, false, subset.only_passing)));
+        }
+    }
+    all
+}
+
+fn keepalive(config: &ProxyConfig) -> Json {
+    let settings = json!({
+        "keepalive_time": config.envoy_gateway_remote_tcp_keepalive_time,
+        "keepalive_interval": config.envoy_gateway_remote_tcp_keepalive_interval,
+        "keepalive_probes": config.envoy_gateway_remote_tcp_keepalive_probes,
+    });
+    config.envoy_gateway_remote_tcp_enable_keepalive.then(|| json!({"tcp_keepalive": settings})).into()
+}

@@ -1,0 +1,124 @@
+//! Conditions on paths that hold however a service reads the path.
+//!
+//! Services get `%2F`, `//` and `;parameters` as they were sent, and some of them take such a path for another one. So a
+//! rule that restricts applies to all spellings of its path, and a rule that allows applies only to its own.
+
+use std::fmt::Write as _;
+
+use model::Json;
+use serde_json::json;
+
+use crate::envoy::text;
+
+/// Anything that a service may take for a slash.
+const SLASH: &str = r"(?:/|\\|%2[fF]|%5[cC])";
+/// Parameters of a segment, which some services remove.
+const PARAMETERS: &str = r"(?:(?:;|%3[bB])[^/]*)?";
+/// Any bytes. Unlike `.*`, it also matches those that are not UTF-8.
+const REST: &str = r"\C*";
+/// Paths that a service may take for others: with two slashes, parameters, or an escaped separator, letter or digit.
+const AMBIGUOUS: &str = r"\C*(?://|[;\\]|%(?i:2[d-f]|3[0-9b]|[46][1-9a-f]|[57][0-9a]|5[cf]|7e))\C*";
+
+/// Returns the pattern of paths with a segment `.` or `..` in any spelling, which can lead anywhere.
+pub(crate) fn traversal() -> String {
+    format!(r"{REST}{SLASH}(?:\.|%2[eE]){{1,2}}(?:(?:;|%3[bB]|{SLASH}){REST})?")
+}
+
+/// A condition on the path of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PathRule<'a> {
+    Any,
+    Exact(&'a str),
+    Prefix(&'a str),
+    Pattern(&'a str),
+}
+
+impl<'a> PathRule<'a> {
+    pub(crate) fn new(exact: &'a str, prefix: &'a str, pattern: &'a str) -> Self {
+        match (exact, prefix, pattern) {
+            ("", "" | "/", "") => Self::Any,
+            ("", "", pattern) => Self::Pattern(pattern),
+            ("", prefix, _) => Self::Prefix(prefix),
+            (exact, ..) => Self::Exact(exact),
+        }
+    }
+
+    /// Reads `HTTP` of a permission or route.
+    pub(crate) fn of(http: &'a Json) -> Self {
+        Self::new(text(http, "PathExact"), text(http, "PathPrefix"), text(http, "PathRegex"))
+    }
+
+    /// Returns the match of a route.
+    pub(crate) fn route_match(self) -> Json {
+        match self {
+            Self::Any => json!({"prefix": "/"}),
+            Self::Exact(path) => json!({"path": path}),
+            Self::Prefix(prefix) => json!({"prefix": prefix}),
+            Self::Pattern(pattern) => json!({"safe_regex": {"regex": pattern}}),
+        }
+    }
+
+    /// Returns the condition of an access rule.
+    pub(crate) fn permission(self) -> Json {
+        let matcher = match self {
+            Self::Any => return json!({"any": true}),
+            Self::Exact(path) => json!({"exact": path}),
+            Self::Prefix(prefix) => json!({"prefix": prefix}),
+            Self::Pattern(pattern) => json!({"safe_regex": {"regex": pattern}}),
+        };
+        json!({"url_path": {"path": matcher}})
+    }
+
+    /// Returns the pattern of further paths that a service may take for one that matches, apart from a [`traversal`].
+    pub(crate) fn other_spellings(self) -> Option<String> {
+        match self.simplified() {
+            Self::Any => None,
+            Self::Exact(path) => Some(format!("{}{PARAMETERS}", spellings(path))),
+            Self::Prefix(prefix) => Some(format!("{}{REST}", spellings(prefix))),
+            Self::Pattern(_) => Some(AMBIGUOUS.to_owned()),
+        }
+    }
+
+    /// Returns the pattern of paths that may match although a service takes them for one that does not.
+    pub(crate) fn misleading_spellings(self) -> Option<&'static str> {
+        matches!(self.simplified(), Self::Pattern(_)).then_some(AMBIGUOUS)
+    }
+
+    /// Returns a pattern such as `/admin/.*` as the prefix that it is.
+    fn simplified(self) -> Self {
+        let Self::Pattern(pattern) = self else { return self };
+        let pattern = pattern.strip_prefix('^').unwrap_or(pattern);
+        let prefix = pattern.strip_suffix('$').unwrap_or(pattern).strip_suffix(".*");
+        let is_literal = |prefix: &&str| prefix.chars().all(|c| c.is_ascii_alphanumeric() || "/-_".contains(c));
+        prefix.filter(is_literal).map_or(self, |prefix| Self::new("", prefix, ""))
+    }
+}
+
+/// Returns the pattern of all spellings of a path.
+fn spellings(path: &str) -> String {
+    let mut pattern = String::new();
+    let mut previous = None;
+    for character in unescaped(path).chars() {
+        if character != '/' {
+            let escaped: String = character.to_string().bytes().map(|byte| format!("%{byte:02x}")).collect();
+            // Writing to a string cannot fail.
+            let _ = write!(pattern, r"(?:\x{{{:x}}}|(?i:{escaped}))", u32::from(character));
+        } else if previous != Some('/') {
+            let _ = write!(pattern, "(?:{PARAMETERS}{SLASH})+");
+        }
+        previous = Some(character);
+    }
+    pattern
+}
+
+fn unescaped(path: &str) -> String {
+    let mut parts = path.split('%');
+    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
+    for part in parts {
+        match part.split_at_checked(2).and_then(|(digits, rest)| Some((u8::from_str_radix(digits, 16).ok()?, rest))) {
+            Some((byte, rest)) => bytes.extend([byte].into_iter().chain(rest.bytes())),
+            None => bytes.extend(b"%".iter().copied().chain(part.bytes())),
+        }
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}

@@ -1,0 +1,173 @@
+//! Transparent mode: the kernel redirects all connections of a service to its proxy, which chooses the upstream by the
+//! address that the service has dialed.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use model::protection::decode;
+use model::{CheckServiceNode, EntryKind, Intention, IntentionSide, Json, VIRTUAL_ADDRESS_TAG, same_name};
+use serde::Deserialize as _;
+use serde_json::json;
+
+use crate::envoy::{extension, outbound_tls, text};
+use crate::inputs::InputKey;
+use crate::settings::TransparentProxy;
+use crate::snapshot::Snapshot;
+use crate::{clusters, filters, listeners};
+
+/// Default port to which outgoing connections are redirected.
+pub const OUTBOUND_PORT: u16 = 15_001;
+/// Cluster of the destinations outside of the mesh.
+const OUTSIDE: &str = "original-destination";
+/// Tagged address with which a platform names its own virtual address of a service.
+const PLATFORM_ADDRESS_TAG: &str = "virtual";
+const DEFAULTS: InputKey = InputKey::ConfigEntries { kind: EntryKind::ServiceDefaults };
+
+/// A service of the mesh with the addresses that mean it.
+#[derive(Debug)]
+pub(crate) struct Dialed {
+    pub service: String,
+    virtual_addresses: Vec<IpAddr>,
+    /// Addresses of the instances that callers may choose themselves.
+    instances: Vec<IpAddr>,
+}
+
+/// Returns the inputs of a transparent proxy.
+pub(crate) fn inputs(snapshot: &Snapshot<'_>) -> Vec<InputKey> {
+    let mut keys = vec![InputKey::ServiceNames, InputKey::IntentionsFrom, DEFAULTS];
+    if snapshot.inputs.has(&InputKey::IntentionsFrom) {
+        keys.extend(candidates(snapshot).into_iter().map(|service| InputKey::Addresses { service }));
+    }
+    keys
+}
+
+/// Returns the services that intentions let the proxy call. The destinations enforce them; this only saves resources.
+fn candidates(snapshot: &Snapshot<'_>) -> Vec<String> {
+    let intentions = snapshot.intentions(&InputKey::IntentionsFrom, &snapshot.service);
+    let may_call = |service: &String| {
+        let Some(intentions) = &intentions else { return true };
+        let decides = |it: &&Intention| {
+            !it.dry_run && it.source_peer.is_empty() && it.covers(IntentionSide::Destination, "default", service)
+        };
+        intentions.iter().find(decides).map_or(snapshot.proxy.allows_by_default, |it| it.action != "deny")
+    };
+    snapshot.service_names().into_iter().filter(may_call).collect()
+}
+
+/// Returns the services that the proxy recognizes. An address belongs to one of them, and those of the servers come first.
+pub(crate) fn dialed(snapshot: &Snapshot<'_>) -> Vec<Dialed> {
+    let (defaults, global) = (snapshot.inputs.json(&DEFAULTS), snapshot.inputs.json(&InputKey::ProxyDefaults));
+    let with_rows = |service: String| {
+        let rows = snapshot.inputs.json(&InputKey::Addresses { service: service.clone() });
+        let mut rows = Vec::<CheckServiceNode>::deserialize(rows).unwrap_or_default();
+        rows.retain(|row| !row.service.is_gateway());
+        (service, rows)
+    };
+    let services: Vec<(String, Vec<CheckServiceNode>)> = candidates(snapshot).into_iter().map(with_rows).collect();
+    let mut taken = BTreeSet::new();
+    let mut claim = |hosts: Vec<&str>| -> Vec<IpAddr> {
+        let addresses: BTreeSet<IpAddr> = hosts.into_iter().filter_map(|host| host.parse().ok()).collect();
+        addresses.into_iter().filter(|address| taken.insert(*address)).collect()
+    };
+    let allocated: Vec<Vec<IpAddr>> =
+        services.iter().map(|(_, rows)| claim(tagged(rows, VIRTUAL_ADDRESS_TAG))).collect();
+    let mut all = Vec::new();
+    for ((service, rows), mut virtual_addresses) in services.into_iter().zip(allocated) {
+        virtual_addresses.extend(claim(tagged(&rows, PLATFORM_ADDRESS_TAG)));
+        let own = defaults.as_array().into_iter().flatten().find(|entry| same_name(text(entry, "Name"), &service));
+        let is_direct = |row: &&CheckServiceNode| {
+            [&row.service.proxy, own.unwrap_or(&Json::Null), &global].into_iter().any(|it| read(it).dialed_directly)
+        };
+        let instances = claim(rows.iter().filter(is_direct).filter_map(|row| Some(row.address(false)?.0)).collect());
+        if !virtual_addresses.is_empty() || !instances.is_empty() {
+            all.push(Dialed { service, virtual_addresses, instances });
+        }
+    }
+    all
+}
+
+fn tagged<'r>(rows: &'r [CheckServiceNode], tag: &str) -> Vec<&'r str> {
+    rows.iter().filter_map(|row| Some(row.service.tagged_addresses.get(tag)?.address.as_str())).collect()
+}
+
+fn read(settings: &Json) -> TransparentProxy {
+    decode(&settings["TransparentProxy"]).unwrap_or_default()
+}
+
+/// Returns the port for the outgoing connections of a proxy with these settings (`Proxy` of its registration).
+#[must_use]
+pub fn outbound_port(settings: &Json) -> u16 {
+    Some(read(settings).outbound_listener_port).filter(|port| *port > 0).unwrap_or(OUTBOUND_PORT)
+}
+
+fn may_leave_mesh(snapshot: &Snapshot<'_>) -> bool {
+    let enforcer = snapshot.enforcer(&snapshot.settings);
+    snapshot.mesh["TransparentProxy"]["MeshDestinationsOnly"] != true
+        && enforcer.blocks_upstream(&Json::Null, false).is_none()
+}
+
+fn direct_cluster(snapshot: &Snapshot<'_>, service: &str) -> String {
+    format!("passthrough~{}", snapshot.server_name("", service, &snapshot.proxy.datacenter))
+}
+
+/// Returns the listener for outgoing connections; `None` unless the proxy is transparent.
+pub(crate) fn listener(snapshot: &Snapshot<'_>) -> Option<Json> {
+    let chain = |addresses: &[IpAddr], filters: Option<Vec<Json>>| {
+        let range = |it: &IpAddr| json!({"address_prefix": it, "prefix_len": if it.is_ipv4() { 32 } else { 128 }});
+        let ranges: Vec<Json> = addresses.iter().map(range).collect();
+        // Without filters, Envoy closes the connection instead of passing it on without TLS.
+        (!ranges.is_empty()).then(|| json!({"filter_chain_match": {"prefix_ranges": ranges}, "filters": filters}))
+    };
+    let mut chains = Vec::new();
+    for Dialed { service, virtual_addresses, instances } in snapshot.dialed.as_ref()? {
+        let upstream = snapshot.upstream(service);
+        chains.extend(chain(virtual_addresses, upstream.and_then(|it| listeners::upstream_filters(snapshot, it))));
+        let may_connect = snapshot.enforcer(&snapshot.settings).blocks_upstream(&Json::Null, false).is_none();
+        let direct = upstream.filter(|it| may_connect && it.blocked_by.is_none()).map(|_| {
+            let statistics = format!("upstream.{service}.default.default.{}", snapshot.proxy.datacenter);
+            filters::outbound_connections(snapshot, &statistics, &direct_cluster(snapshot, service))
+        });
+        chains.extend(chain(instances, direct));
+    }
+    let port = outbound_port(&snapshot.settings).into();
+    let mut found = listeners::listener("outbound_listener", "127.0.0.1", port, "OUTBOUND", &chains);
+    let outside = || filters::outbound_connections(snapshot, &format!("upstream.{OUTSIDE}"), OUTSIDE);
+    found["default_filter_chain"] = json!({"filters": may_leave_mesh(snapshot).then(outside)});
+    restore_destination(&mut found);
+    Some(found)
+}
+
+fn restore_destination(listener: &mut Json) {
+    let message = "envoy.extensions.filters.listener.original_dst.v3.OriginalDst";
+    listener["listener_filters"] = json!([extension("original_dst", message, json!({}))]);
+}
+
+/// Lets callers without a certificate dial the port of the service itself, if its `MutualTLSMode` is `permissive`.
+pub(crate) fn admit_plain_callers(snapshot: &Snapshot<'_>, listener: &mut Json) {
+    let port = snapshot.settings["LocalServicePort"].as_i64().filter(|port| *port > 0 && *port != snapshot.bind_port());
+    let is_permissive = snapshot.dialed.is_some() && snapshot.settings["MutualTLSMode"] == "permissive";
+    let Some(port) = port.filter(|_| is_permissive && snapshot.blocks_callers().is_none()) else { return };
+    let proxy = filters::tcp_proxy(snapshot, "permissive_public_listener", clusters::local_name(snapshot));
+    let filters: Vec<Json> = filters::connection_limit(&snapshot.settings).into_iter().chain([proxy]).collect();
+    if let Some(chains) = listener["filter_chains"].as_array_mut() {
+        chains.push(json!({"filter_chain_match": {"destination_port": port}, "filters": filters}));
+    }
+    restore_destination(listener);
+}
+
+/// Returns the clusters that connect to the address that the service has dialed.
+pub(crate) fn clusters(snapshot: &Snapshot<'_>) -> Vec<Json> {
+    let Some(dialed) = &snapshot.dialed else { return Vec::new() };
+    let cluster = |name: &str| {
+        let timeout = clusters::CONNECT_TIMEOUT;
+        json!({"name": name, "type": "ORIGINAL_DST", "lb_policy": "CLUSTER_PROVIDED", "connect_timeout": timeout})
+    };
+    let direct = dialed.iter().filter(|it| !it.instances.is_empty()).map(|Dialed { service, .. }| {
+        let (mut found, datacenter) = (cluster(&direct_cluster(snapshot, service)), &snapshot.proxy.datacenter);
+        let (name, uri) = (snapshot.server_name("", service, datacenter), snapshot.uri(service, datacenter));
+        found["transport_socket"] = outbound_tls(&snapshot.mesh, &name, &[uri]);
+        found["circuit_breakers"] = snapshot.upstream(service).map(|it| clusters::limits(&it.config.limits)).into();
+        found
+    });
+    direct.chain(may_leave_mesh(snapshot).then(|| cluster(OUTSIDE))).collect()
+}

@@ -1,0 +1,115 @@
+//! Proxies that are registered and started as Nomad does it.
+
+use std::os::unix::net::UnixListener;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tests::proxies::{RunningEnvoy, connect, echo_at, http_at, register};
+use tests::{Agent, Program, Running, eventually, http, text_of};
+
+use crate::{GRPC, TIMEOUT, set_entry, until_response};
+
+/// An address that this machine does not have, as that of a host is in a bridge.
+const HOST: &str = "192.0.2.1";
+
+#[test]
+fn a_sidecar_reaches_its_agent_through_a_relative_socket() {
+    let (agent, dir) = (Agent::server(&Program::ours(), &["-node=n1", GRPC]), tempfile::tempdir().expect("a folder"));
+    let (address, local) = (agent.address(), agent.address().to_string());
+    std::fs::create_dir(dir.path().join("alloc")).expect("a folder");
+    let socket = UnixListener::bind(dir.path().join("alloc/grpc.sock")).expect("a socket");
+    std::thread::spawn(move || {
+        for envoy in socket.incoming().flatten() {
+            let Ok(grpc) = std::net::TcpStream::connect(address.port(8502)) else { return };
+            let (mut from, mut to) = (envoy.try_clone().expect("a handle"), grpc.try_clone().expect("a handle"));
+            std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+            std::thread::spawn(move || std::io::copy(&mut &grpc, &mut &envoy));
+        }
+    });
+    echo_at(address.port(5000));
+    let upstream = json!({
+        "DestinationName": "db", "LocalBindAddress": local, "LocalBindPort": 9001,
+        "Config": {"limits": [{"max_connections": 55}], "connect_timeout_ms": "1234"},
+    });
+    let config = json!({
+        "bind_address": local, "bind_port": "21000", "envoy_stats_tags": ["nomad.job=db", "local_cluster=own"],
+        "envoy_statsd_url": "udp://${HOST_IP}:8125", "envoy_prometheus_bind_addr": address.port(9102),
+    });
+    let proxy = json!({
+        "DestinationServiceName": "db", "LocalServiceAddress": local, "LocalServicePort": 5000, "Config": config,
+        "Upstreams": [upstream],
+    });
+    let service = json!({"Kind": "connect-proxy", "Name": "db-proxy", "Address": local, "Port": 21000, "Proxy": proxy});
+    agent.put("/v1/agent/service/register", &service.to_string());
+
+    let mut command = Command::new(Program::ours().path());
+    command.args(["connect", "envoy", "-grpc-addr=unix://alloc/grpc.sock", "-proxy-id=db-proxy"]);
+    command.args([format!("-http-addr={}", address.port(8500)), format!("-admin-bind={}", address.port(19000))]);
+    command.arg(format!("-envoy-binary={}", std::env::var("CONCORD_ENVOY").expect("CONCORD_ENVOY")));
+    command.args(["-address=127.0.0.1:19100", "-prometheus-scrape-path=/own", "-ignore-envoy-compatibility"]);
+    command.args(["--", "--concurrency", "1"]).current_dir(dir.path()).env("HOST_IP", &local);
+    let log = dir.path().join("envoy.log");
+    let _envoy = Running::start(&mut command, &log);
+    eventually("db reaches itself", TIMEOUT, || connect(address.port(9001)).map_err(|it| it + &text_of(&log)));
+    let clusters = agent.get_json("/v1/agent/connect/proxy/db-proxy")["cluster"].to_string();
+    assert!(clusters.contains(r#""max_connections":55"#) && clusters.contains("1.234s"), "{clusters}");
+    let metrics = http::request(address.port(9102), "GET", "/own", &[], b"").expect("a response").text();
+    assert!(metrics.contains(r#"nomad_job="db""#), "{metrics}");
+}
+
+#[test]
+fn gateways_listen_on_their_bind_addresses() {
+    let (agent, dir) = (Agent::server(&Program::ours(), &["-node=n1", GRPC]), tempfile::tempdir().expect("a folder"));
+    let address = agent.address();
+    let start = |kind: &str, port: u16, admin: u16| {
+        let addresses = json!({"default": [{"Address": address.to_string(), "Port": port}]});
+        let config = json!({"envoy_gateway_no_default_bind": true, "envoy_gateway_bind_addresses": addresses});
+        let service = json!({"Kind": format!("{kind}-gateway"), "Name": kind, "Address": HOST, "Port": 8080, "Proxy": {"Config": config}});
+        agent.put("/v1/agent/service/register", &service.to_string());
+        let ready = address.port(admin + 100).to_string();
+        RunningEnvoy::start_as(&agent, &["-gateway", kind, "-proxy-id", kind, "-address", &ready], admin, dir.path())
+    };
+    http_at(address.port(5000), "api");
+    set_entry(&agent, &json!({"Kind": "service-defaults", "Name": "api", "Protocol": "http"}));
+    register(&agent, "api", 5000, 21000, &[]);
+    let _api = RunningEnvoy::start(&agent, "api", 19002, dir.path());
+    let listener = json!({"Port": 8080, "Protocol": "http", "Services": [{"Name": "api", "Hosts": ["*"]}]});
+    set_entry(&agent, &json!({"Kind": "ingress-gateway", "Name": "ingress", "Listeners": [listener]}));
+    let _gateways = [start("ingress", 8080, 19000), start("mesh", 8443, 19001)];
+    until_response(address.port(8080), "/x", &[], "200 api /x");
+    until_response(address.port(19100), "/ready", &[], "200 LIVE\n");
+    eventually("the mesh gateway listens", TIMEOUT, || {
+        std::net::TcpStream::connect(address.port(8443)).map_err(|error| error.to_string())
+    });
+}
+
+#[test]
+fn the_token_of_a_service_is_enough_for_the_bootstrap_configuration() {
+    let acls = r#"-hcl=acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#;
+    let agent = Agent::server(&Program::ours(), &[GRPC, acls]);
+    let call = |token: &str, method: &str, path: &str, body: &Value| {
+        eventually(path, TIMEOUT, || {
+            let (headers, body) = ([("X-Consul-Token", token)], body.to_string());
+            let response = http::request(agent.address().port(8500), method, path, &headers, body.as_bytes())?;
+            if response.status == 200 { Ok(response) } else { Err(response.text()) }
+        })
+    };
+    call(
+        "root",
+        "PUT",
+        "/v1/agent/service/register",
+        &json!({"Name": "web", "Port": 80, "Connect": {"SidecarService": {}}}),
+    );
+    let token = call("root", "PUT", "/v1/acl/token", &json!({"ServiceIdentities": [{"ServiceName": "web"}]})).json();
+    let token = token["SecretID"].as_str().expect("a secret");
+    let authority = tests::pki::TestCa::new("Test CA");
+    let ca = format!("-grpc-ca-file={}", authority.path("ca.pem").display());
+    let printed = agent.output_of(&["connect", "envoy", "-sidecar-for=web", "-bootstrap", "-token", token, &ca]);
+    let cluster = &serde_json::from_str::<Value>(&printed).expect("JSON")["static_resources"]["clusters"][0];
+    assert!(cluster.to_string().contains(r#""port_value":8502"#) && cluster["transport_socket"].is_null(), "{cluster}");
+
+    let provider = json!({"Kind": "jwt-provider", "Name": "login", "JSONWebKeySet": {"Local": {"JWKS": "e30="}}});
+    call("root", "PUT", "/v1/config", &provider);
+    call(token, "GET", "/v1/config/jwt-provider/login", &Value::Null);
+    assert_eq!(agent.get_json("/v1/config/jwt-provider"), json!([]));
+}
