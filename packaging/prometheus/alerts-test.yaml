@@ -21,6 +21,7 @@ tests:
       - {series: 'consul_agent_tls_cert_expiry{job="consul-servers",instance="a"}', values: 600000+0x240}
       - {series: 'consul_raft_storage_full{job="consul-servers",instance="a"}', values: 1+0x240}
       - {series: 'consul_raft_storage_damaged{job="consul-servers",instance="a"}', values: _x200 1+0x40}
+      - {series: 'consul_raft_state_diverged{job="consul-servers",instance="a"}', values: 1+0x240}
     promql_expr_test:
       - expr: sum by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 2h
@@ -29,5 +30,6 @@ tests:
           - {labels: '{alertname="ConsulServerDown"}', value: 1}
           - {labels: '{alertname="ConsulServersUnhealthy"}', value: 1}
           - {labels: '{alertname="ConsulCertificateExpires"}', value: 1}
+          - {labels: '{alertname="ConsulStateDiverged"}', value: 1}
           - {labels: '{alertname="ConsulDiskFull"}', value: 1}
           - {labels: '{alertname="ConsulStorageDamaged"}', value: 1}

@@ -31,6 +31,13 @@ groups:
         annotations:
           summary: The certificate of a server expires within a week.
           runbook: docs/alerts.md#consulcertificateexpires
+      - alert: ConsulStateDiverged
+        expr: max(consul_raft_state_diverged{job="consul-servers"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The states of the servers differ. The log of the leader names the server to replace.
+          runbook: docs/alerts.md#consulstatediverged
       - alert: ConsulDiskFull
         expr: consul_raft_storage_full{job="consul-servers"} == 1
         for: 1m
