@@ -1563,34 +1563,6 @@ spec:
           spec:
             description: Auth method.
             properties:
-              care:
-                default:
-                  deletion: Delete
-                  takeOver: false
-                  repairSeconds: 30
-                description: Options for the synchronization.
-                properties:
-                  deletion:
-                    default: Delete
-                    description: Handling of the object in Consul when this resource is deleted.
-                    enum:
-                    - Delete
-                    - Retain
-                    type: string
-                  repairSeconds:
-                    default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
-                    format: uint32
-                    maximum: 86400.0
-                    minimum: 1.0
-                    type: integer
-                  takeOver:
-                    default: false
-                    description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
-                    type: boolean
-                type: object
               cluster:
                 description: Cluster.
                 properties:
@@ -1636,6 +1608,34 @@ spec:
               displayName:
                 description: Name in the web UI.
                 type: string
+              management:
+                default:
+                  deletion: Delete
+                  takeOver: false
+                  repairSeconds: 30
+                description: Options for the synchronization.
+                properties:
+                  deletion:
+                    default: Delete
+                    description: Handling of the object in Consul when this resource is deleted.
+                    enum:
+                    - Delete
+                    - Retain
+                    type: string
+                  repairSeconds:
+                    default: 30
+                    description: Seconds between two looks whether somebody changed it in Consul.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 1.0
+                    type: integer
+                  takeOver:
+                    default: false
+                    description: |-
+                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
+                      left alone and the condition Ready says so.
+                    type: boolean
+                type: object
               maxTokenTTL:
                 description: Lifetime of its tokens, such as `1h`. Unlimited by default.
                 nullable: true
@@ -1818,34 +1818,6 @@ spec:
                 - role
                 - policy
                 type: string
-              care:
-                default:
-                  deletion: Delete
-                  takeOver: false
-                  repairSeconds: 30
-                description: Options for the synchronization.
-                properties:
-                  deletion:
-                    default: Delete
-                    description: Handling of the object in Consul when this resource is deleted.
-                    enum:
-                    - Delete
-                    - Retain
-                    type: string
-                  repairSeconds:
-                    default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
-                    format: uint32
-                    maximum: 86400.0
-                    minimum: 1.0
-                    type: integer
-                  takeOver:
-                    default: false
-                    description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
-                    type: boolean
-                type: object
               cluster:
                 description: Cluster.
                 properties:
@@ -1884,6 +1856,34 @@ spec:
               description:
                 description: Description.
                 type: string
+              management:
+                default:
+                  deletion: Delete
+                  takeOver: false
+                  repairSeconds: 30
+                description: Options for the synchronization.
+                properties:
+                  deletion:
+                    default: Delete
+                    description: Handling of the object in Consul when this resource is deleted.
+                    enum:
+                    - Delete
+                    - Retain
+                    type: string
+                  repairSeconds:
+                    default: 30
+                    description: Seconds between two looks whether somebody changed it in Consul.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 1.0
+                    type: integer
+                  takeOver:
+                    default: false
+                    description: |-
+                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
+                      left alone and the condition Ready says so.
+                    type: boolean
+                type: object
               selector:
                 description: Expression that selects logins, such as `serviceaccount.namespace == shop`. An empty one selects all.
                 type: string
@@ -1991,34 +1991,6 @@ spec:
           spec:
             description: ACL policy.
             properties:
-              care:
-                default:
-                  deletion: Delete
-                  takeOver: false
-                  repairSeconds: 30
-                description: Options for the synchronization.
-                properties:
-                  deletion:
-                    default: Delete
-                    description: Handling of the object in Consul when this resource is deleted.
-                    enum:
-                    - Delete
-                    - Retain
-                    type: string
-                  repairSeconds:
-                    default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
-                    format: uint32
-                    maximum: 86400.0
-                    minimum: 1.0
-                    type: integer
-                  takeOver:
-                    default: false
-                    description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
-                    type: boolean
-                type: object
               cluster:
                 description: Cluster.
                 properties:
@@ -2062,6 +2034,34 @@ spec:
               description:
                 description: Description.
                 type: string
+              management:
+                default:
+                  deletion: Delete
+                  takeOver: false
+                  repairSeconds: 30
+                description: Options for the synchronization.
+                properties:
+                  deletion:
+                    default: Delete
+                    description: Handling of the object in Consul when this resource is deleted.
+                    enum:
+                    - Delete
+                    - Retain
+                    type: string
+                  repairSeconds:
+                    default: 30
+                    description: Seconds between two looks whether somebody changed it in Consul.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 1.0
+                    type: integer
+                  takeOver:
+                    default: false
+                    description: |-
+                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
+                      left alone and the condition Ready says so.
+                    type: boolean
+                type: object
               name:
                 description: Name in Consul. Defaults to the name of this object.
                 nullable: true
@@ -2171,34 +2171,6 @@ spec:
           spec:
             description: ACL role.
             properties:
-              care:
-                default:
-                  deletion: Delete
-                  takeOver: false
-                  repairSeconds: 30
-                description: Options for the synchronization.
-                properties:
-                  deletion:
-                    default: Delete
-                    description: Handling of the object in Consul when this resource is deleted.
-                    enum:
-                    - Delete
-                    - Retain
-                    type: string
-                  repairSeconds:
-                    default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
-                    format: uint32
-                    maximum: 86400.0
-                    minimum: 1.0
-                    type: integer
-                  takeOver:
-                    default: false
-                    description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
-                    type: boolean
-                type: object
               cluster:
                 description: Cluster.
                 properties:
@@ -2237,6 +2209,34 @@ spec:
               description:
                 description: Description.
                 type: string
+              management:
+                default:
+                  deletion: Delete
+                  takeOver: false
+                  repairSeconds: 30
+                description: Options for the synchronization.
+                properties:
+                  deletion:
+                    default: Delete
+                    description: Handling of the object in Consul when this resource is deleted.
+                    enum:
+                    - Delete
+                    - Retain
+                    type: string
+                  repairSeconds:
+                    default: 30
+                    description: Seconds between two looks whether somebody changed it in Consul.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 1.0
+                    type: integer
+                  takeOver:
+                    default: false
+                    description: |-
+                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
+                      left alone and the condition Ready says so.
+                    type: boolean
+                type: object
               name:
                 description: Name in Consul. Defaults to the name of this object.
                 nullable: true
@@ -2391,34 +2391,6 @@ spec:
           spec:
             description: ACL token. The operator generates its secret ID and stores it in a Secret.
             properties:
-              care:
-                default:
-                  deletion: Delete
-                  takeOver: false
-                  repairSeconds: 30
-                description: Options for the synchronization.
-                properties:
-                  deletion:
-                    default: Delete
-                    description: Handling of the object in Consul when this resource is deleted.
-                    enum:
-                    - Delete
-                    - Retain
-                    type: string
-                  repairSeconds:
-                    default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
-                    format: uint32
-                    maximum: 86400.0
-                    minimum: 1.0
-                    type: integer
-                  takeOver:
-                    default: false
-                    description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
-                    type: boolean
-                type: object
               cluster:
                 description: Cluster.
                 properties:
@@ -2461,6 +2433,34 @@ spec:
                 default: false
                 description: Limits the token to its own datacenter.
                 type: boolean
+              management:
+                default:
+                  deletion: Delete
+                  takeOver: false
+                  repairSeconds: 30
+                description: Options for the synchronization.
+                properties:
+                  deletion:
+                    default: Delete
+                    description: Handling of the object in Consul when this resource is deleted.
+                    enum:
+                    - Delete
+                    - Retain
+                    type: string
+                  repairSeconds:
+                    default: 30
+                    description: Seconds between two looks whether somebody changed it in Consul.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 1.0
+                    type: integer
+                  takeOver:
+                    default: false
+                    description: |-
+                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
+                      left alone and the condition Ready says so.
+                    type: boolean
+                type: object
               nodeIdentities:
                 default: []
                 description: Node identities.
@@ -3330,34 +3330,6 @@ spec:
           spec:
             description: Config entry.
             properties:
-              care:
-                default:
-                  deletion: Delete
-                  takeOver: false
-                  repairSeconds: 30
-                description: Options for the synchronization.
-                properties:
-                  deletion:
-                    default: Delete
-                    description: Handling of the object in Consul when this resource is deleted.
-                    enum:
-                    - Delete
-                    - Retain
-                    type: string
-                  repairSeconds:
-                    default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
-                    format: uint32
-                    maximum: 86400.0
-                    minimum: 1.0
-                    type: integer
-                  takeOver:
-                    default: false
-                    description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
-                    type: boolean
-                type: object
               cluster:
                 description: Cluster.
                 properties:
@@ -3416,6 +3388,34 @@ spec:
                 description: Kind of the entry, such as `service-defaults`.
                 pattern: ^[a-z]+(-[a-z]+)*$
                 type: string
+              management:
+                default:
+                  deletion: Delete
+                  takeOver: false
+                  repairSeconds: 30
+                description: Options for the synchronization.
+                properties:
+                  deletion:
+                    default: Delete
+                    description: Handling of the object in Consul when this resource is deleted.
+                    enum:
+                    - Delete
+                    - Retain
+                    type: string
+                  repairSeconds:
+                    default: 30
+                    description: Seconds between two looks whether somebody changed it in Consul.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 1.0
+                    type: integer
+                  takeOver:
+                    default: false
+                    description: |-
+                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
+                      left alone and the condition Ready says so.
+                    type: boolean
+                type: object
               name:
                 description: Name of the entry; `global` for `proxy-defaults`.
                 minLength: 1
@@ -3537,34 +3537,6 @@ spec:
                 - deny
                 nullable: true
                 type: string
-              care:
-                default:
-                  deletion: Delete
-                  takeOver: false
-                  repairSeconds: 30
-                description: Options for the synchronization.
-                properties:
-                  deletion:
-                    default: Delete
-                    description: Handling of the object in Consul when this resource is deleted.
-                    enum:
-                    - Delete
-                    - Retain
-                    type: string
-                  repairSeconds:
-                    default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
-                    format: uint32
-                    maximum: 86400.0
-                    minimum: 1.0
-                    type: integer
-                  takeOver:
-                    default: false
-                    description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
-                    type: boolean
-                type: object
               cluster:
                 description: Cluster.
                 properties:
@@ -3625,6 +3597,34 @@ spec:
                 default: false
                 description: 'Denies nothing: proxies only count and log what the intention would change. Cannot be set for an intention that is enforced.'
                 type: boolean
+              management:
+                default:
+                  deletion: Delete
+                  takeOver: false
+                  repairSeconds: 30
+                description: Options for the synchronization.
+                properties:
+                  deletion:
+                    default: Delete
+                    description: Handling of the object in Consul when this resource is deleted.
+                    enum:
+                    - Delete
+                    - Retain
+                    type: string
+                  repairSeconds:
+                    default: 30
+                    description: Seconds between two looks whether somebody changed it in Consul.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 1.0
+                    type: integer
+                  takeOver:
+                    default: false
+                    description: |-
+                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
+                      left alone and the condition Ready says so.
+                    type: boolean
+                type: object
               permissions:
                 default: []
                 description: |-
@@ -3808,34 +3808,6 @@ spec:
           spec:
             description: Key in the key-value store.
             properties:
-              care:
-                default:
-                  deletion: Delete
-                  takeOver: false
-                  repairSeconds: 30
-                description: Options for the synchronization.
-                properties:
-                  deletion:
-                    default: Delete
-                    description: Handling of the object in Consul when this resource is deleted.
-                    enum:
-                    - Delete
-                    - Retain
-                    type: string
-                  repairSeconds:
-                    default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
-                    format: uint32
-                    maximum: 86400.0
-                    minimum: 1.0
-                    type: integer
-                  takeOver:
-                    default: false
-                    description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
-                    type: boolean
-                type: object
               cluster:
                 description: Cluster.
                 properties:
@@ -3882,6 +3854,34 @@ spec:
                 maxLength: 512
                 pattern: ^[^/]
                 type: string
+              management:
+                default:
+                  deletion: Delete
+                  takeOver: false
+                  repairSeconds: 30
+                description: Options for the synchronization.
+                properties:
+                  deletion:
+                    default: Delete
+                    description: Handling of the object in Consul when this resource is deleted.
+                    enum:
+                    - Delete
+                    - Retain
+                    type: string
+                  repairSeconds:
+                    default: 30
+                    description: Seconds between two looks whether somebody changed it in Consul.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 1.0
+                    type: integer
+                  takeOver:
+                    default: false
+                    description: |-
+                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
+                      left alone and the condition Ready says so.
+                    type: boolean
+                type: object
               value:
                 description: Value.
                 nullable: true

@@ -38,34 +38,6 @@ spec:
           spec:
             description: Config entry.
             properties:
-              care:
-                default:
-                  deletion: Delete
-                  takeOver: false
-                  repairSeconds: 30
-                description: Options for the synchronization.
-                properties:
-                  deletion:
-                    default: Delete
-                    description: Handling of the object in Consul when this resource is deleted.
-                    enum:
-                    - Delete
-                    - Retain
-                    type: string
-                  repairSeconds:
-                    default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
-                    format: uint32
-                    maximum: 86400.0
-                    minimum: 1.0
-                    type: integer
-                  takeOver:
-                    default: false
-                    description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
-                    type: boolean
-                type: object
               cluster:
                 description: Cluster.
                 properties:
@@ -124,6 +96,34 @@ spec:
                 description: Kind of the entry, such as `service-defaults`.
                 pattern: ^[a-z]+(-[a-z]+)*$
                 type: string
+              management:
+                default:
+                  deletion: Delete
+                  takeOver: false
+                  repairSeconds: 30
+                description: Options for the synchronization.
+                properties:
+                  deletion:
+                    default: Delete
+                    description: Handling of the object in Consul when this resource is deleted.
+                    enum:
+                    - Delete
+                    - Retain
+                    type: string
+                  repairSeconds:
+                    default: 30
+                    description: Seconds between two looks whether somebody changed it in Consul.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 1.0
+                    type: integer
+                  takeOver:
+                    default: false
+                    description: |-
+                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
+                      left alone and the condition Ready says so.
+                    type: boolean
+                type: object
               name:
                 description: Name of the entry; `global` for `proxy-defaults`.
                 minLength: 1

@@ -45,34 +45,6 @@ spec:
                 - deny
                 nullable: true
                 type: string
-              care:
-                default:
-                  deletion: Delete
-                  takeOver: false
-                  repairSeconds: 30
-                description: Options for the synchronization.
-                properties:
-                  deletion:
-                    default: Delete
-                    description: Handling of the object in Consul when this resource is deleted.
-                    enum:
-                    - Delete
-                    - Retain
-                    type: string
-                  repairSeconds:
-                    default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
-                    format: uint32
-                    maximum: 86400.0
-                    minimum: 1.0
-                    type: integer
-                  takeOver:
-                    default: false
-                    description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
-                    type: boolean
-                type: object
               cluster:
                 description: Cluster.
                 properties:
@@ -133,6 +105,34 @@ spec:
                 default: false
                 description: 'Denies nothing: proxies only count and log what the intention would change. Cannot be set for an intention that is enforced.'
                 type: boolean
+              management:
+                default:
+                  deletion: Delete
+                  takeOver: false
+                  repairSeconds: 30
+                description: Options for the synchronization.
+                properties:
+                  deletion:
+                    default: Delete
+                    description: Handling of the object in Consul when this resource is deleted.
+                    enum:
+                    - Delete
+                    - Retain
+                    type: string
+                  repairSeconds:
+                    default: 30
+                    description: Seconds between two looks whether somebody changed it in Consul.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 1.0
+                    type: integer
+                  takeOver:
+                    default: false
+                    description: |-
+                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
+                      left alone and the condition Ready says so.
+                    type: boolean
+                type: object
               permissions:
                 default: []
                 description: |-

@@ -10,8 +10,8 @@ const LABELS_MAX: usize = 64;
 
 /// Name, type and help text of each metric.
 const METRICS: &[(&str, &str, &str)] = &[
-    ("concord_operator_passes_total", "counter", "Reconciliations of clusters, by result."),
-    ("concord_operator_pass_seconds_total", "counter", "Time spent in reconciliations."),
+    ("concord_operator_reconciliations_total", "counter", "Reconciliations of clusters, by result."),
+    ("concord_operator_reconciliation_seconds_total", "counter", "Time spent in reconciliations."),
     ("concord_operator_actions_total", "counter", "Disruptive actions, by kind."),
     ("concord_operator_operation_seconds_total", "counter", "Duration of finished operations, by type."),
     ("concord_operator_operations_total", "counter", "Finished operations, by type."),
@@ -25,8 +25,8 @@ pub struct Metrics(Mutex<BTreeMap<(&'static str, String), f64>>);
 impl Metrics {
     /// Records a finished reconciliation.
     pub fn record_reconciliation(&self, is_ok: bool, time: Duration) {
-        self.add("concord_operator_passes_total", if is_ok { "ok" } else { "error" }, 1.0);
-        self.add("concord_operator_pass_seconds_total", "", time.as_secs_f64());
+        self.add("concord_operator_reconciliations_total", if is_ok { "ok" } else { "error" }, 1.0);
+        self.add("concord_operator_reconciliation_seconds_total", "", time.as_secs_f64());
     }
 
     /// Records a disruptive action.
@@ -80,9 +80,9 @@ mod tests {
         metrics.record_reconciliation(true, Duration::from_millis(250));
         metrics.leads(true);
         let text = metrics.text();
-        assert!(text.contains("# TYPE concord_operator_passes_total counter\n"), "{text}");
-        assert!(text.contains("concord_operator_passes_total{kind=\"ok\"} 2\n"), "{text}");
-        assert!(text.contains("concord_operator_pass_seconds_total 0.75\n"), "{text}");
+        assert!(text.contains("# TYPE concord_operator_reconciliations_total counter\n"), "{text}");
+        assert!(text.contains("concord_operator_reconciliations_total{kind=\"ok\"} 2\n"), "{text}");
+        assert!(text.contains("concord_operator_reconciliation_seconds_total 0.75\n"), "{text}");
         assert!(text.contains("concord_operator_is_leader 1\n"), "{text}");
     }
 }

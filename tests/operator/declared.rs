@@ -32,8 +32,13 @@ pub fn refusals(world: &World) {
 
 pub fn keys(world: &World) {
     let namespace = world.namespace("keys");
-    let care = json!({"repairSeconds": 1});
-    let plain = world.ours(&namespace, "ConsulKV", "plain", json!({"key": "app/color", "value": "blue", "care": care}));
+    let management = json!({"repairSeconds": 1});
+    let plain = world.ours(
+        &namespace,
+        "ConsulKV",
+        "plain",
+        json!({"key": "app/color", "value": "blue", "management": management}),
+    );
     world.wait_for(&plain, "Ready", "Synced");
     let says =
         |wanted: &'static str| world.wait_for_consul("/v1/kv/app/color?raw", |response| response.text() == wanted);
@@ -47,14 +52,14 @@ pub fn keys(world: &World) {
 
     world.secret(&namespace, "password", &json!({"db": "one"}));
     let from = json!({"secret": {"name": "password", "key": "db"}});
-    let spec = json!({"key": "app/password", "valueFrom": from, "flags": 7, "care": care});
+    let spec = json!({"key": "app/password", "valueFrom": from, "flags": 7, "management": management});
     let secret = world.ours(&namespace, "ConsulKV", "secret", spec);
     world.wait_for_consul("/v1/kv/app/password?raw", |response| response.text() == "one");
     assert_eq!(world.consul("GET", "/v1/kv/app/password", "").json()[0]["Flags"], 7);
     world.patch(&format!("/api/v1/namespaces/{namespace}/secrets/password"), &json!({"stringData": {"db": "two"}}));
     world.wait_for_consul("/v1/kv/app/password?raw", |response| response.text() == "two");
 
-    let spec = json!({"key": "app/stays", "value": "x", "care": {"deletion": "Retain"}});
+    let spec = json!({"key": "app/stays", "value": "x", "management": {"deletion": "Retain"}});
     let stays = world.ours(&namespace, "ConsulKV", "stays", spec);
     world.wait_for(&stays, "Ready", "Synced");
     for path in [&plain, &secret, &stays] {
@@ -73,7 +78,7 @@ pub fn foreign_key(world: &World) {
     assert_eq!(world.consul("GET", "/v1/kv/old/key?raw", "").text(), "precious");
     world.delete(&key);
     assert_eq!(world.consul("GET", "/v1/kv/old/key?raw", "").text(), "precious", "it never was ours");
-    let spec = json!({"key": "old/key", "value": "new", "care": {"takeOver": true}});
+    let spec = json!({"key": "old/key", "value": "new", "management": {"takeOver": true}});
     let key = world.ours(&namespace, "ConsulKV", "taken", spec);
     world.wait_for(&key, "Ready", "Synced");
     assert_eq!(world.consul("GET", "/v1/kv/old/key?raw", "").text(), "new");
@@ -82,7 +87,7 @@ pub fn foreign_key(world: &World) {
 pub fn conflict(world: &World) {
     let namespace = world.namespace("conflict");
     let declare = |value: &str| {
-        let spec = json!({"key": "shared", "value": value, "care": {"takeOver": true, "repairSeconds": 1}});
+        let spec = json!({"key": "shared", "value": value, "management": {"takeOver": true, "repairSeconds": 1}});
         world.ours(&namespace, "ConsulKV", value, spec)
     };
     let first = declare("first");
@@ -99,13 +104,15 @@ pub fn conflict(world: &World) {
 
 pub fn access(world: &World) {
     let namespace = world.namespace("access");
-    let care = json!({"repairSeconds": 1});
+    let management = json!({"repairSeconds": 1});
     let rules = r#"key_prefix "shop/" { policy = "write" }"#;
-    let policy = world.ours(&namespace, "ConsulACLPolicy", "shop", json!({"rules": rules, "care": care}));
+    let policy = world.ours(&namespace, "ConsulACLPolicy", "shop", json!({"rules": rules, "management": management}));
     world.wait_for(&policy, "Ready", "Synced");
-    let role = world.ours(&namespace, "ConsulACLRole", "seller", json!({"policies": ["shop"], "care": care}));
+    let role =
+        world.ours(&namespace, "ConsulACLRole", "seller", json!({"policies": ["shop"], "management": management}));
     world.wait_for(&role, "Ready", "Synced");
-    let token = world.ours(&namespace, "ConsulACLToken", "clerk", json!({"roles": ["seller"], "care": care}));
+    let token =
+        world.ours(&namespace, "ConsulACLToken", "clerk", json!({"roles": ["seller"], "management": management}));
     let accessor = world.wait_for(&token, "Ready", "Synced")["status"]["id"].as_str().expect("an id").to_owned();
     let secret = world.call("GET", &format!("/api/v1/namespaces/{namespace}/secrets/clerk"), None).expect("a Secret");
     let bytes = decoded(secret["data"]["token"].as_str().expect("a token"));
@@ -131,12 +138,12 @@ pub fn access(world: &World) {
 
 pub fn logins(world: &World) {
     let namespace = world.namespace("logins");
-    let (care, signer) = (json!({"repairSeconds": 1}), tests::jwt::Signer::new());
+    let (management, signer) = (json!({"repairSeconds": 1}), tests::jwt::Signer::new());
     let config = json!({"JWTValidationPubKeys": [signer.public_key], "ClaimMappings": {"sub": "name"}});
-    let spec = json!({"type": "jwt", "maxTokenTTL": "1h", "config": config, "care": care});
+    let spec = json!({"type": "jwt", "maxTokenTTL": "1h", "config": config, "management": management});
     let method = world.ours(&namespace, "ConsulACLAuthMethod", "jobs", spec);
     let spec = json!({
-        "authMethod": "jobs", "selector": "value.name == a", "bindType": "service", "bindName": "${value.name}", "care": care,
+        "authMethod": "jobs", "selector": "value.name == a", "bindType": "service", "bindName": "${value.name}", "management": management,
     });
     let rule = world.ours(&namespace, "ConsulACLBindingRule", "jobs", spec);
     let id = world.wait_for(&rule, "Ready", "Synced")["status"]["id"].as_str().expect("an ID").to_owned();
@@ -163,7 +170,7 @@ pub fn logins(world: &World) {
     // A credential follows its Secret.
     let authority = world.consul("GET", "/v1/connect/ca/roots", "").json()["Roots"][0]["RootCert"].clone();
     let spec = json!({
-        "type": "kubernetes", "config": {"Host": "https://127.0.0.1:1", "CACert": authority}, "care": care,
+        "type": "kubernetes", "config": {"Host": "https://127.0.0.1:1", "CACert": authority}, "management": management,
         "valueFrom": {"secret": {"name": "reviewer", "key": "token"}},
     });
     world.secret(&namespace, "reviewer", &json!({"token": "none"}));
@@ -193,9 +200,10 @@ pub fn decoded(text: &str) -> String {
 
 pub fn mesh(world: &World) {
     let namespace = world.namespace("mesh");
-    let care = json!({"repairSeconds": 1});
+    let management = json!({"repairSeconds": 1});
     // The field names are in lower case, as users often write them; Consul returns them capitalized.
-    let spec = json!({"kind": "service-defaults", "name": "web", "entry": {"protocol": "http"}, "care": care});
+    let spec =
+        json!({"kind": "service-defaults", "name": "web", "entry": {"protocol": "http"}, "management": management});
     let entry = world.ours(&namespace, "ConsulConfigEntry", "web", spec);
     let first = world.wait_for(&entry, "Ready", "Synced")["status"]["modifyIndex"].clone();
     let says = |protocol: &'static str| {
@@ -212,7 +220,7 @@ pub fn mesh(world: &World) {
         if now.as_u64() > first.as_u64() { Ok(()) } else { Err(format!("{now} after {first}")) }
     });
 
-    let spec = json!({"source": "db", "destination": "web", "action": "deny", "care": care});
+    let spec = json!({"source": "db", "destination": "web", "action": "deny", "management": management});
     let intention = world.ours(&namespace, "ConsulIntention", "db-web", spec);
     world.wait_for(&intention, "Ready", "Synced");
     let action = |wanted: &'static str| {

@@ -165,7 +165,7 @@ pub fn teams(world: &World) {
     world.wait_for_consul("/v1/catalog/service/cart", |response| response.json()[0].is_object());
     let declare = |kind: &str, name: &str, mut spec: Value| {
         spec["cluster"] = json!({"name": "consul", "namespace": platform});
-        spec["care"] = json!({"takeOver": true, "repairSeconds": 1});
+        spec["management"] = json!({"takeOver": true, "repairSeconds": 1});
         create_as(world, "alice", &resource("team", kind, name, &spec))
     };
     let intention = |source: &str, action: &str| json!({"source": source, "destination": "cart", "action": action});
@@ -192,7 +192,7 @@ pub fn teams(world: &World) {
     let replacing = declare("ConsulIntention", "replacing", intention("evil", "allow"));
     world.wait_for(&replacing, "Ready", "Exists");
     let mut spec = intention("web", "deny");
-    (spec["cluster"], spec["care"]) = (json!({"name": "consul"}), json!({"takeOver": true}));
+    (spec["cluster"], spec["management"]) = (json!({"name": "consul"}), json!({"takeOver": true}));
     let overriding = world.ours(&platform, "ConsulIntention", "overriding", spec);
     world.wait_for(&overriding, "Ready", "Synced");
     assert!(!world.wait_for(&own, "Ready", "Conflict")["status"].to_string().contains("overriding"));

@@ -32,34 +32,6 @@ spec:
           spec:
             description: ACL policy.
             properties:
-              care:
-                default:
-                  deletion: Delete
-                  takeOver: false
-                  repairSeconds: 30
-                description: Options for the synchronization.
-                properties:
-                  deletion:
-                    default: Delete
-                    description: Handling of the object in Consul when this resource is deleted.
-                    enum:
-                    - Delete
-                    - Retain
-                    type: string
-                  repairSeconds:
-                    default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
-                    format: uint32
-                    maximum: 86400.0
-                    minimum: 1.0
-                    type: integer
-                  takeOver:
-                    default: false
-                    description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
-                    type: boolean
-                type: object
               cluster:
                 description: Cluster.
                 properties:
@@ -103,6 +75,34 @@ spec:
               description:
                 description: Description.
                 type: string
+              management:
+                default:
+                  deletion: Delete
+                  takeOver: false
+                  repairSeconds: 30
+                description: Options for the synchronization.
+                properties:
+                  deletion:
+                    default: Delete
+                    description: Handling of the object in Consul when this resource is deleted.
+                    enum:
+                    - Delete
+                    - Retain
+                    type: string
+                  repairSeconds:
+                    default: 30
+                    description: Seconds between two looks whether somebody changed it in Consul.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 1.0
+                    type: integer
+                  takeOver:
+                    default: false
+                    description: |-
+                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
+                      left alone and the condition Ready says so.
+                    type: boolean
+                type: object
               name:
                 description: Name in Consul. Defaults to the name of this object.
                 nullable: true

@@ -35,34 +35,6 @@ spec:
           spec:
             description: Key in the key-value store.
             properties:
-              care:
-                default:
-                  deletion: Delete
-                  takeOver: false
-                  repairSeconds: 30
-                description: Options for the synchronization.
-                properties:
-                  deletion:
-                    default: Delete
-                    description: Handling of the object in Consul when this resource is deleted.
-                    enum:
-                    - Delete
-                    - Retain
-                    type: string
-                  repairSeconds:
-                    default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
-                    format: uint32
-                    maximum: 86400.0
-                    minimum: 1.0
-                    type: integer
-                  takeOver:
-                    default: false
-                    description: |-
-                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
-                      left alone and the condition Ready says so.
-                    type: boolean
-                type: object
               cluster:
                 description: Cluster.
                 properties:
@@ -109,6 +81,34 @@ spec:
                 maxLength: 512
                 pattern: ^[^/]
                 type: string
+              management:
+                default:
+                  deletion: Delete
+                  takeOver: false
+                  repairSeconds: 30
+                description: Options for the synchronization.
+                properties:
+                  deletion:
+                    default: Delete
+                    description: Handling of the object in Consul when this resource is deleted.
+                    enum:
+                    - Delete
+                    - Retain
+                    type: string
+                  repairSeconds:
+                    default: 30
+                    description: Seconds between two looks whether somebody changed it in Consul.
+                    format: uint32
+                    maximum: 86400.0
+                    minimum: 1.0
+                    type: integer
+                  takeOver:
+                    default: false
+                    description: |-
+                      Takes over what Consul has under this name already, although it is different. Without it, such an object is
+                      left alone and the condition Ready says so.
+                    type: boolean
+                type: object
               value:
                 description: Value.
                 nullable: true

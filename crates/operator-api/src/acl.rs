@@ -47,7 +47,7 @@ pub struct ConsulACLPolicySpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub datacenters: Vec<String>,
     /// Options for the synchronization.
-    #[serde(default, rename = "care")]
+    #[serde(default, rename = "management")]
     pub sync_options: SyncOptions,
 }
 
@@ -92,7 +92,7 @@ pub struct ConsulACLRoleSpec {
     #[serde(default)]
     pub node_identities: Vec<NodeIdentity>,
     /// Options for the synchronization.
-    #[serde(default, rename = "care")]
+    #[serde(default, rename = "management")]
     pub sync_options: SyncOptions,
 }
 
@@ -144,7 +144,7 @@ pub struct ConsulACLTokenSpec {
     #[serde(default)]
     pub local: bool,
     /// Options for the synchronization.
-    #[serde(default, rename = "care")]
+    #[serde(default, rename = "management")]
     pub sync_options: SyncOptions,
 }
 

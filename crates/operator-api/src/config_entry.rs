@@ -46,7 +46,7 @@ pub struct ConsulConfigEntrySpec {
     #[serde(default)]
     pub entry: Fields,
     /// Options for the synchronization.
-    #[serde(default, rename = "care")]
+    #[serde(default, rename = "management")]
     pub sync_options: SyncOptions,
 }
 

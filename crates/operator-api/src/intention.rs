@@ -54,7 +54,7 @@ pub struct ConsulIntentionSpec {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
     /// Options for the synchronization.
-    #[serde(default, rename = "care")]
+    #[serde(default, rename = "management")]
     pub sync_options: SyncOptions,
 }
 

@@ -45,6 +45,6 @@ pub struct ConsulKVSpec {
     #[schemars(range(min = 0))]
     pub flags: i64,
     /// Options for the synchronization.
-    #[serde(default, rename = "care")]
+    #[serde(default, rename = "management")]
     pub sync_options: SyncOptions,
 }

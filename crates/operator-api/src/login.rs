@@ -58,7 +58,7 @@ pub struct ConsulACLAuthMethodSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_from: Option<ValueFrom>,
     /// Options for the synchronization.
-    #[serde(default, rename = "care")]
+    #[serde(default, rename = "management")]
     pub sync_options: SyncOptions,
 }
 
@@ -127,7 +127,7 @@ pub struct ConsulACLBindingRuleSpec {
     #[schemars(length(min = 1))]
     pub bind_name: String,
     /// Options for the synchronization.
-    #[serde(default, rename = "care")]
+    #[serde(default, rename = "management")]
     pub sync_options: SyncOptions,
 }
 

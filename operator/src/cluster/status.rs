@@ -165,7 +165,7 @@ impl StatusInputs<'_> {
         };
         let patched = ("Patched", "CoreDNS sends the domain to the cluster");
         let dns = optional(&self.outcome.core_dns, patched, "NotPatched");
-        let working = ("TokensWork", "the agents have tokens");
+        let working = ("TokensValid", "the agents have tokens");
         let acl = optional(&self.outcome.acl, working, "TokensMissing");
         verdicts.extend(dns.map(|verdict| ("DNSReady", verdict)));
         verdicts.extend(acl.map(|verdict| ("ACLReady", verdict)));
@@ -188,8 +188,8 @@ impl StatusInputs<'_> {
             verdicts.push(("PrimaryReachable", self.reaches(primary)));
         }
         let storage = match &self.outcome.storage {
-            Some(message) => (false, "VolumesDoNotGrow", message.clone()),
-            None => (true, "AsWanted", format!("volumes of {}", spec.server.storage.size)),
+            Some(message) => (false, "ExpansionUnsupported", message.clone()),
+            None => (true, "Provisioned", format!("volumes of {}", spec.server.storage.size)),
         };
         if !spec.server.storage.ephemeral {
             verdicts.push(("StorageReady", storage));
@@ -199,7 +199,7 @@ impl StatusInputs<'_> {
             ("Hibernated", spec.hibernate, "spec.hibernate is set: the agents are stopped and the data is kept"),
         ] {
             if is_so {
-                verdicts.push((type_, (true, "Asked", message.to_owned())));
+                verdicts.push((type_, (true, "Requested", message.to_owned())));
             }
         }
         let old = self.cluster.status.as_ref().map(|status| status.conditions.clone()).unwrap_or_default();

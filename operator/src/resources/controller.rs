@@ -172,7 +172,7 @@ async fn synchronize<K: DesiredObject>(
     let decision = decide(&desired, live.as_ref(), status, generation, object.sync_options());
     match decision {
         Decision::Refuse => {
-            let text = "Consul has another object with this name; set spec.care.takeOver to replace it";
+            let text = "Consul has another object with this name; set spec.management.takeOver to replace it";
             return Ok(ConditionUpdate::no("Exists", text));
         }
         Decision::Nothing | Decision::Adopt => {}

@@ -54,7 +54,7 @@ static RECONCILED: Timer = Timer::new("leader.reconcile");
 static BARRIER: Timer = Timer::new("leader.barrier");
 static BARRIERS: Counter = Counter::new("raft.barrier");
 static MEMBER: Timer = Timer::new("leader.reconcileMember");
-static HELD: Counter = Counter::new("leader.mass_failure_brake.held");
+static HELD: Counter = Counter::new("leader.mass_failure_limit.held");
 
 /// Shared context of the leader's tasks.
 pub struct LeaderContext {

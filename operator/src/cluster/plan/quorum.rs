@@ -90,7 +90,7 @@ fn start_over(inputs: &PlanInputs<'_>) -> Option<Step> {
         return None;
     }
     let pods = inputs.observed.pods.iter().map(|pod| pod.name.clone()).collect();
-    let step = Step::new("Bootstrap", "BeginAnew", "", Action::Restart { pods });
+    let step = Step::new("Bootstrap", "RestartBootstrap", "", Action::Restart { pods });
     Some(Step { size: Some(desired), ..step })
 }
 
