@@ -74,7 +74,7 @@ fn merge_upstream(upstream: &mut Json, defaults: &Json) {
     }
     let own = object(upstream, "Config");
     // The upstream may spell a name in another way.
-    config.retain(|name, _| crate::protection::setting(upstream.get("Config").unwrap_or(&Json::Null), name).is_null());
+    config.retain(|name, _| crate::opaque::setting(upstream.get("Config").unwrap_or(&Json::Null), name).is_null());
     config.extend(own);
     if !config.is_empty() {
         upstream.insert("Config".to_owned(), Json::Object(config));

@@ -29,6 +29,7 @@ pub mod mesh_pod;
 mod mesh_traffic;
 mod meta;
 mod node;
+mod opaque;
 mod operator;
 mod peering;
 mod port;
@@ -40,6 +41,7 @@ mod register;
 mod replication;
 mod service;
 mod service_intentions;
+mod service_kind;
 mod session;
 mod time;
 mod txn;
@@ -88,14 +90,14 @@ pub use prepared_query::{
     NAME_PREFIX_MATCH, PreparedQuery, QueryDns, QueryExecution, QueryFailover, QueryTarget, QueryTemplate, ServiceQuery,
 };
 pub use proxy::{
-    ACCESS_LOG_FIELDS, API_GATEWAY, CONNECT_PROXY, ENVOY_VERSION, Expose, ExposedPath, INGRESS_GATEWAY, MESH_GATEWAY,
-    ProxySettings, TERMINATING_GATEWAY, Upstream, expose_json, proxy_json,
+    ACCESS_LOG_FIELDS, ENVOY_VERSION, Expose, ExposedPath, ProxySettings, Upstream, expose_json, proxy_json,
 };
 pub use quote::quoted;
 pub use register::{Deregistration, Registration};
 pub use replication::{Replication, ReplicationProgress};
 pub use service::{NodeService, ServiceAddress, Weights};
 pub use service_intentions::IntentionSource;
+pub use service_kind::{API_GATEWAY, CONNECT_PROXY, INGRESS_GATEWAY, MESH_GATEWAY, TERMINATING_GATEWAY};
 pub use session::{HeldLock, LockDelay, ServiceCheck, Session, SessionBehavior};
 pub use time::Timestamp;
 pub use txn::{ObjectVerb, TxnError, TxnOp, TxnRead, TxnResponse, TxnResult};

@@ -6,13 +6,13 @@
 pub mod authorization;
 mod entry;
 mod extension;
-mod opaque;
 
+pub use crate::opaque::{decode, decode_valid, is_set, limit, setting};
 pub use entry::{entry_refusal, entry_warning};
 pub use extension::{Direction, Extension, ExtensionKind};
-pub use opaque::{decode, decode_valid};
 
-use crate::{Json, merge_central_config, same_name};
+use crate::opaque::{plain, spellings};
+use crate::{CONNECT_PROXY, Json, merge_central_config, same_name};
 
 /// Keys of a proxy's `Config` that replace the listener for callers or the cluster of the service.
 const INBOUND_OVERRIDES: [&str; 2] = ["envoy_public_listener_json", "envoy_local_cluster_json"];
@@ -20,42 +20,6 @@ const INBOUND_OVERRIDES: [&str; 2] = ["envoy_public_listener_json", "envoy_local
 const UPSTREAM_OVERRIDES: [&str; 2] = ["envoy_listener_json", "envoy_cluster_json"];
 /// Default limit of Envoy for the headers of a request, in kilobytes.
 const HEADERS_KB_DEFAULT: u64 = 60;
-
-/// Returns a value of an opaque configuration, where `max_connections` may also be written `MaxConnections`.
-#[must_use]
-pub fn setting(config: &Json, name: &str) -> Json {
-    spellings(config, name).find(|value| !value.is_null()).cloned().unwrap_or_default()
-}
-
-fn spellings<'c>(config: &'c Json, name: &str) -> impl Iterator<Item = &'c Json> {
-    let name = plain(name);
-    opaque::pairs(config).filter(move |(key, _)| plain(key) == name).map(|(_, value)| value)
-}
-
-/// Removes underscores and case. Like Consul, it takes the long s and the Kelvin sign for the letters that they fold to.
-fn plain(name: &str) -> String {
-    name.replace('_', "").to_uppercase().to_lowercase()
-}
-
-/// Returns a limit of an opaque configuration, which may be written as text; `None` if it is zero or not set.
-#[must_use]
-pub fn limit(config: &Json, name: &str) -> Option<u64> {
-    let number = |value: &Json| value.as_f64().or_else(|| value.as_str()?.trim().parse().ok());
-    spellings(config, name).filter_map(number).filter(|number| *number > 0.0).map(|number| number.ceil() as u64).min()
-}
-
-/// Returns whether a value contains anything but null, false, zero and empty values.
-#[must_use]
-pub fn is_set(value: &Json) -> bool {
-    match value {
-        Json::Null => false,
-        Json::Bool(value) => *value,
-        Json::Number(number) => number.as_f64() != Some(0.0),
-        Json::String(text) => !text.is_empty(),
-        Json::Array(items) => items.iter().any(is_set),
-        Json::Object(fields) => fields.values().any(is_set),
-    }
-}
 
 fn list(value: &Json) -> &[Json] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
@@ -154,7 +118,7 @@ impl Enforcer<'_> {
     }
 
     fn is_envoy_sidecar(&self) -> bool {
-        self.program == Program::Envoy && self.kind == crate::CONNECT_PROXY
+        self.program == Program::Envoy && self.kind == CONNECT_PROXY
     }
 
     /// Returns whether the `mesh` entry removes headers from requests or rejects requests.
@@ -227,7 +191,7 @@ mod tests {
             (extension("builtin/lua", false, json!({"Skript": "x"})), [true; 4]),
         ] {
             let blocks = |(program, is_http)| {
-                let enforcer = Enforcer { program, kind: crate::CONNECT_PROXY, settings: &settings, mesh: &Json::Null };
+                let enforcer = Enforcer { program, kind: CONNECT_PROXY, settings: &settings, mesh: &Json::Null };
                 enforcer.blocks_callers(is_http).is_some()
             };
             let cases =

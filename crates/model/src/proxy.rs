@@ -9,21 +9,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
 use crate::service::null_as_default;
+use crate::service_kind::{API_GATEWAY, CONNECT_PROXY, INGRESS_GATEWAY, MESH_GATEWAY, TERMINATING_GATEWAY};
 use crate::{ChainGateway, Json, NodeService, ServiceName};
 
 /// Version of Envoy that the tests run.
 pub const ENVOY_VERSION: &str = "1.40.2";
-
-/// Service kind of a sidecar proxy.
-pub const CONNECT_PROXY: &str = "connect-proxy";
-/// Service kind of a gateway to services outside of the mesh.
-pub const TERMINATING_GATEWAY: &str = "terminating-gateway";
-/// Service kind of a gateway into the mesh.
-pub const INGRESS_GATEWAY: &str = "ingress-gateway";
-/// Service kind of a gateway to other datacenters.
-pub const MESH_GATEWAY: &str = "mesh-gateway";
-/// Service kind of a gateway into the mesh whose routes are entries of their own.
-pub const API_GATEWAY: &str = "api-gateway";
 
 /// Default address of an upstream.
 const LOCAL_ADDRESS: &str = "127.0.0.1";

@@ -80,7 +80,7 @@ pub(crate) enum Bind {
 pub(crate) struct Upstream {
     /// Name that is unique for the proxy.
     pub id: String,
-    /// Address of its own listener, if it has one.
+    /// Address of its listener, if it has one.
     pub bind: Option<Bind>,
     /// Settings of the registration, merged with central configuration.
     pub config: UpstreamConfig,

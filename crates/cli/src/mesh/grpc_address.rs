@@ -6,7 +6,7 @@ use xds::bootstrap::AgentAddress;
 /// Default port for the configuration of proxies.
 const GRPC_PORT: u16 = 8502;
 
-/// What the flags and the agent say about its gRPC ports.
+/// gRPC ports of the agent, from the flags or from the agent.
 pub(super) struct GrpcPorts<'a> {
     /// `-grpc-addr`.
     pub given: Option<&'a str>,

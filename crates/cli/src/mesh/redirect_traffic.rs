@@ -117,7 +117,7 @@ async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<
     Ok(Ports { inbound, outbound: xds::outbound_port(settings), plain })
 }
 
-/// Returns the rules in the language of `nft`. Each value is parsed first, so that none can add rules of its own.
+/// Returns the rules in the language of `nft`. Each value is parsed first, so that none can add rules.
 fn rules(parsed: &Parsed, Ports { inbound, outbound, plain }: &Ports) -> Result<String, String> {
     let each = |flag: &str, rule: &dyn Fn(&str) -> Option<String>| -> Result<String, String> {
         let line = |given: &str| rule(given).ok_or_else(|| format!("-{flag} {given:?} is invalid"));

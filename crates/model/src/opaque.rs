@@ -7,8 +7,44 @@ use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
 use serde_json::Error;
 
-use super::{is_set, plain};
 use crate::Json;
+
+/// Returns a value of an opaque configuration, where `max_connections` may also be written `MaxConnections`.
+#[must_use]
+pub fn setting(config: &Json, name: &str) -> Json {
+    spellings(config, name).find(|value| !value.is_null()).cloned().unwrap_or_default()
+}
+
+/// Returns the values of all spellings of a name.
+pub(crate) fn spellings<'c>(config: &'c Json, name: &str) -> impl Iterator<Item = &'c Json> {
+    let name = plain(name);
+    pairs(config).filter(move |(key, _)| plain(key) == name).map(|(_, value)| value)
+}
+
+/// Removes underscores and case. Like Consul, it takes the long s and the Kelvin sign for the letters that they fold to.
+pub(crate) fn plain(name: &str) -> String {
+    name.replace('_', "").to_uppercase().to_lowercase()
+}
+
+/// Returns a limit of an opaque configuration, which may be written as text; `None` if it is zero or not set.
+#[must_use]
+pub fn limit(config: &Json, name: &str) -> Option<u64> {
+    let number = |value: &Json| value.as_f64().or_else(|| value.as_str()?.trim().parse().ok());
+    spellings(config, name).filter_map(number).filter(|number| *number > 0.0).map(|number| number.ceil() as u64).min()
+}
+
+/// Returns whether a value contains anything but null, false, zero and empty values.
+#[must_use]
+pub fn is_set(value: &Json) -> bool {
+    match value {
+        Json::Null => false,
+        Json::Bool(value) => *value,
+        Json::Number(number) => number.as_f64() != Some(0.0),
+        Json::String(text) => !text.is_empty(),
+        Json::Array(items) => items.iter().any(is_set),
+        Json::Object(fields) => fields.values().any(is_set),
+    }
+}
 
 /// Decodes a value.
 ///
@@ -31,7 +67,7 @@ pub fn decode_valid<T: DeserializeOwned + Default>(value: &Json) -> (T, Vec<Stri
 }
 
 /// Returns the keys and values of an object, or of all objects in a list.
-pub(super) fn pairs(value: &Json) -> impl Iterator<Item = (&String, &Json)> {
+fn pairs(value: &Json) -> impl Iterator<Item = (&String, &Json)> {
     elements(value).iter().filter_map(Json::as_object).flatten()
 }
 
