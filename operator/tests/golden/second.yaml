@@ -455,13 +455,14 @@ spec:
   - name: prod.consul
     rules:
     - alert: ConsulNoLeader
-      expr: absent(consul_autopilot_healthy{namespace="prod",service="consul-server"})
+      expr: absent(consul_server_isLeader{namespace="prod",service="consul-server"} == 1)
       for: 1m
       labels:
         severity: critical
         cluster: consul
       annotations:
-        summary: 'No server leads: nothing can be written.'
+        summary: The cluster has no leader, so writes fail.
+        runbook: docs/alerts.md#consulnoleader
     - alert: ConsulServerDown
       expr: up{namespace="prod",service="consul-server"} == 0
       for: 5m
@@ -469,7 +470,8 @@ spec:
         severity: warning
         cluster: consul
       annotations:
-        summary: A server does not answer.
+        summary: A server does not respond.
+        runbook: docs/alerts.md#consulserverdown
     - alert: ConsulServersUnhealthy
       expr: min(consul_autopilot_healthy{namespace="prod",service="consul-server"}) == 0
       for: 10m
@@ -477,7 +479,17 @@ spec:
         severity: warning
         cluster: consul
       annotations:
-        summary: 'A server is not healthy: one more failure may stop the cluster.'
+        summary: A server is unhealthy. Another failure may stop the cluster.
+        runbook: docs/alerts.md#consulserversunhealthy
+    - alert: ConsulCertificateExpires
+      expr: min(consul_agent_tls_cert_expiry{namespace="prod",service="consul-server"}) < 7 * 24 * 3600
+      for: 1h
+      labels:
+        severity: warning
+        cluster: consul
+      annotations:
+        summary: The certificate of a server expires within a week.
+        runbook: docs/alerts.md#consulcertificateexpires
     - alert: ConsulStateDiverged
       expr: max(consul_raft_state_diverged{namespace="prod",service="consul-server"}) > 0
       for: 1m
@@ -486,14 +498,24 @@ spec:
         cluster: consul
       annotations:
         summary: The states of the servers differ. The log of the leader names the server to replace.
-    - alert: ConsulCertificateExpires
-      expr: min(consul_agent_tls_cert_expiry{namespace="prod",service="consul-server"}) < 7 * 24 * 3600
-      for: 1h
+        runbook: docs/alerts.md#consulstatediverged
+    - alert: ConsulDiskFull
+      expr: consul_raft_storage_full{namespace="prod",service="consul-server"} == 1
+      for: 1m
+      labels:
+        severity: critical
+        cluster: consul
+      annotations:
+        summary: The disk of a server is full, so it accepts no writes.
+        runbook: docs/alerts.md#consuldiskfull
+    - alert: ConsulStorageDamaged
+      expr: consul_raft_storage_damaged{namespace="prod",service="consul-server"} > 0 unless consul_raft_storage_damaged{namespace="prod",service="consul-server"} == consul_raft_storage_damaged{namespace="prod",service="consul-server"} offset 1h
       labels:
         severity: warning
         cluster: consul
       annotations:
-        summary: A certificate ends within a week and was not renewed.
+        summary: A server found damaged files in the last hour.
+        runbook: docs/alerts.md#consulstoragedamaged
 # must not exist: v1 Service consul-agent
 # must not exist: v1 ServiceAccount consul-client
 # must not exist: v1 ConfigMap consul-client

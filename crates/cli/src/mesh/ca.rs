@@ -16,7 +16,7 @@ pub const CONNECT: Command = group("connect", "Interact with Consul Connect", "S
 /// The row of the group.
 pub const COMMAND: Command = group(
     "connect ca",
-    "Interact with the Consul Connect Certificate Authority (CA)",
+    "Interact with the Connect Certificate Authority (CA)",
     "Shows and changes the settings of the certificate authority.\n\nChange them:\n\n    \
             $ consul connect ca set-config -config-file ca.json",
 );

@@ -13,7 +13,7 @@ use crate::flags::{Flag, Parsed, ValueKind};
 /// The row.
 pub const COMMAND: Command = Command {
     name: "connect expose",
-    synopsis: "Expose a Connect-enabled service through an Ingress gateway",
+    synopsis: "Expose a service of the mesh through an ingress gateway",
     usage: "[options]",
     about: "Exposes a service of the mesh on a port of an ingress gateway and allows the gateway to connect to \
             it.",

@@ -21,7 +21,7 @@ const SOCKET: &str = "/run/concord/helper.sock";
 /// The row.
 pub const COMMAND: Command = Command {
     name: "connect node-proxy",
-    synopsis: "Connects the pods of a Kubernetes node with the service mesh",
+    synopsis: "Connects the pods of a Kubernetes node with the mesh",
     usage: "[options]",
     about: "Runs on each node of a ConsulCluster with spec.mesh.enabled. It sends the TCP connections between pods of \
             the mesh through mutual TLS, and enforces intentions. The pods need no changes.\n\nThe operator starts it, \

@@ -22,11 +22,11 @@ const DNS_PORT: u16 = 53;
 /// The row.
 pub const COMMAND: Command = Command {
     name: "connect redirect-traffic",
-    synopsis: "Redirects the traffic of a network namespace to a transparent proxy",
+    synopsis: "Redirects traffic to a transparent proxy",
     usage: "[options]",
     about: "Redirects incoming and outgoing TCP connections to Envoy, which must run as another user than its service. It \
             needs the program nft and CAP_NET_ADMIN. Each call replaces the rules of the previous one.\n\n    $ consul \
-            connect redirect-traffic -proxy-id web-sidecar-proxy -proxy-uid 1234",
+            connect redirect-traffic -proxy-id web-proxy -proxy-uid 1234",
     flags: &[
         Flag::new("consul-dns-ip", ValueKind::Text("address"), "Address to which DNS queries are redirected."),
         Flag::new("consul-dns-port", ValueKind::Uint, "Port to which DNS queries for -consul-dns-ip are redirected."),
