@@ -318,7 +318,10 @@ fn printed(program: &Program, agent: &Agent, words: &[&str]) -> String {
             .map(|word| if word.matches('-').count() == 4 { "ID" } else { word })
             .collect(),
     };
-    let lines: Vec<String> = both.iter().flat_map(|text| text.lines().map(hidden)).collect();
+    // Consul has this field since 1.10.
+    let is_newer = |line: &str| line.trim() == r#""TransparentProxy": {},"#;
+    let lines: Vec<String> =
+        both.iter().flat_map(|text| text.lines()).filter(|line| !is_newer(line)).map(hidden).collect();
     format!("{:?} {lines:#?}", output.status.code())
 }
 
