@@ -65,7 +65,7 @@ impl ClusterUnderTest<'_> {
         })?;
         self.under_load(Fault::Refused, "every server restarted", || {
             let before = self.pods()?;
-            self.patch(&json!({"extraConfig": {"raft_trailing_logs": 9000}}))?;
+            self.patch(&json!({"extraConfig": {"session_ttl_min": "9s"}}))?;
             wait_for("new servers", TIMEOUT, || {
                 let now = self.pods()?;
                 Ok(now.iter().all(|pod| !before.contains(pod)).then_some(()))

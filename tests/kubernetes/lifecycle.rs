@@ -44,7 +44,7 @@ pub fn updated_with_an_unhealthy_server_and_without_its_operator(environment: &E
     })?;
     under_load(environment, "update with an unhealthy server, operator killed", || {
         let start = Instant::now();
-        patch(environment, r#"{"spec":{"server":{"extraConfig":{"raft_trailing_logs":9000}}}}"#)?;
+        patch(environment, r#"{"spec":{"server":{"extraConfig":{"session_ttl_min":"9s"}}}}"#)?;
         wait_for("the update begun", READY_MAX, || {
             let pods = server_pods(environment)?;
             let unhealthy_is_gone = pods.iter().all(|pod| {
