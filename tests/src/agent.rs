@@ -157,14 +157,15 @@ impl Agent {
         response.text()
     }
 
-    /// Sends a request, which must return status 200, and repeats it if an election made it fail. The request may be
-    /// applied more than once.
+    /// Sends a request, which must return status 200, and repeats it if an election or the loss of a server made it
+    /// fail. The request may be applied more than once.
     ///
     /// # Panics
     /// Panics after any other error, or after the timeout.
     pub fn request_with_retry(&self, method: &str, path: &str, body: &[u8]) -> http::Response {
+        let is_failover = |text: &str| text.contains("leader") || text.contains("outcome of the request is unknown");
         let response = eventually(&format!("{method} {path}"), TIMEOUT, || match self.request(method, path, body)? {
-            response if response.status == 500 && response.text().contains("leader") => Err(response.text()),
+            response if response.status == 500 && is_failover(&response.text()) => Err(response.text()),
             response => Ok(response),
         });
         assert_eq!(response.status, 200, "{method} {path}: {}", response.text());

@@ -210,6 +210,8 @@ pub fn to_request_error(error: &CallError) -> RequestError {
             RequestError::new(ErrorKind::Failed, format!("rpc error getting client: failed to get conn: {cause}"))
         }
         CallError::Refused => RequestError::new(ErrorKind::Busy, error.to_string()).over_rpc(),
-        CallError::Lost(cause) => RequestError::new(ErrorKind::Unknown, cause.clone()).over_rpc(),
+        CallError::Lost(cause) => {
+            RequestError::new(ErrorKind::Unknown, format!("{cause}; the outcome of the request is unknown")).over_rpc()
+        }
     }
 }
