@@ -71,6 +71,12 @@ impl Client {
         Ok(self.get_json(Target::new("/v1/operator/replication"), options).await?.rows)
     }
 
+    /// Continues the replication from a datacenter that was rebuilt. An empty `datacenter` is that of the agent.
+    pub async fn accept_replication_source(&self, source: &str, datacenter: &str) -> Result<(), Error> {
+        let to = Target::new("/v1/operator/replication/accept").pair("source", source).optional("dc", datacenter);
+        self.send(Method::Post, &to.text(), Bytes::new()).await?.ok().map(drop)
+    }
+
     /// Returns the number of registered objects in one or all datacenters.
     pub async fn usage(&self, is_global: bool, options: &QueryOptions) -> Result<Json, Error> {
         let target = Target::new("/v1/operator/usage");

@@ -44,6 +44,15 @@ pub async fn replication(call: &mut Call<'_>) -> Answer {
     }
 }
 
+/// Continues the replication from the rebuilt datacenter in `?source`.
+pub async fn accept_source(call: &mut Call<'_>) -> Answer {
+    let source = call.query.text("source").to_owned();
+    match call.cluster(Cluster::AcceptSource { source }).await? {
+        Response::Done => Ok(Reply::empty(StatusCode::OK)),
+        other => Err(unexpected(&other)),
+    }
+}
+
 /// Transfers leadership to the server in `?id` or to the best candidate.
 pub async fn transfer_leader(call: &mut Call<'_>) -> Answer {
     let id = ServerId::new(call.query.text("id"));

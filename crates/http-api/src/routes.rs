@@ -211,6 +211,7 @@ pub static FAMILIES: &[(&str, &[Route])] = routes! {
         "/v1/operator/autopilot/state" => { GET Servers => autopilot::state }
         "/v1/operator/usage" => { GET Servers => autopilot::usage }
         "/v1/operator/replication" => { GET Servers => operator::replication }
+        "/v1/operator/replication/accept" => { POST Servers => operator::accept_source }
         "/v1/operator/raft/transfer-leader" => { POST Servers => operator::transfer_leader }
     }
     "snapshot" => {

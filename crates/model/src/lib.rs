@@ -94,7 +94,7 @@ pub use proxy::{
 };
 pub use quote::quoted;
 pub use register::{Deregistration, Registration};
-pub use replication::{Replication, ReplicationProgress};
+pub use replication::{DataId, Replication, ReplicationProgress};
 pub use service::{NodeService, ServiceAddress, Weights};
 pub use service_intentions::IntentionSource;
 pub use service_kind::{API_GATEWAY, CONNECT_PROXY, INGRESS_GATEWAY, MESH_GATEWAY, TERMINATING_GATEWAY};

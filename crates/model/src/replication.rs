@@ -4,6 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 
+/// Random identity of the data of a datacenter. Snapshots contain it, so it changes if the datacenter is rebuilt empty,
+/// but not if it is restored. The default stands for an unknown identity.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct DataId(pub u64);
+
 /// Status of one replication.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]

@@ -59,7 +59,7 @@ impl RaftNode {
             return Err(failed("another snapshot is being restored; try again later"));
         };
         self.check_space(size)?;
-        // The second level adds no data.
+        // The second level adds no data of users.
         if state.level() > state::Level::CHECKPOINTS {
             self.require_level(state.level()).await.map_err(unchanged)?;
         }

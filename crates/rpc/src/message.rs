@@ -210,6 +210,7 @@ pub fn is_read(request: &Request) -> bool {
             it,
             Cluster::RemovePeer { .. }
                 | Cluster::TransferLeader { .. }
+                | Cluster::AcceptSource { .. }
                 | Cluster::FireEvent { .. }
                 | Cluster::Keys { .. }
                 | Cluster::Peering(_)

@@ -64,6 +64,9 @@ impl Server {
             return error.into();
         }
         metrics::ready(consistency, started);
+        if matches!(query, Query::Changes(_)) {
+            Box::pin(self.identify_data()).await;
+        }
         if options.min_index == 0 {
             return Attempt::Done(self.read(token, options, query, consistency).await);
         }

@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use backend::tokens::now;
 use config::{Config, DownPolicy};
-use model::{ANONYMOUS_SECRET, Key, Replication, ReplicationProgress, Token};
+use model::{ANONYMOUS_SECRET, DataId, Key, Replication, ReplicationProgress, Token};
+use raft::node::ProposeError;
 use rpc::limits;
 use rpc::message::Method;
 use server::acl::{AclQuery, AclResponse};
 use server::blocking;
 use server::replication::{self, Primary, ReplicatedKind};
 use server::request::{Action, Answer, Body, ErrorKind, Form, Query, ReadOptions, Request, RequestError, Response};
+use state::{Command, PutDataId};
 use tokio::time::timeout;
 
 use crate::server::Server;
@@ -32,6 +34,8 @@ pub struct Replicator {
     /// Drop cached tokens if the primary datacenter is unreachable.
     denies_when_down: bool,
     states: Mutex<BTreeMap<String, ReplicationProgress>>,
+    /// Last seen identity of the data of each source.
+    seen_ids: Mutex<BTreeMap<String, DataId>>,
     /// Start of the leadership, in nanoseconds since the Unix epoch.
     started: AtomicU64,
 }
@@ -69,6 +73,7 @@ impl Replicator {
             token_ttl: config.acl.token_ttl,
             denies_when_down: config.acl.down_policy == DownPolicy::Deny,
             states: Mutex::default(),
+            seen_ids: Mutex::default(),
             started: AtomicU64::default(),
         }
     }
@@ -190,6 +195,56 @@ impl Server {
             _ if self.replicator().denies_when_down => self.guard.insert_remote_token(&secret, None, until),
             _ => self.guard.extend_remote_token(&secret, until),
         }
+    }
+
+    /// Gives the data of this datacenter an identity, before another one replicates it for the first time.
+    pub(super) async fn identify_data(&self) {
+        let id = DataId(rand::random_range(1..=u64::MAX));
+        if let Err(ProposeError::Failed(error)) = self.record_first_id(&self.datacenter, id).await {
+            // The next request tries again. Replicas that know an identity accept no data without it.
+            tracing::debug!(target: "agent::replication", %error, "failed to record the identity of the data");
+        }
+    }
+
+    /// Records an identity for a datacenter that has none.
+    async fn record_first_id(&self, datacenter: &str, id: DataId) -> Result<(), ProposeError> {
+        let known = self.raft.reader().load().data_id(datacenter);
+        let is_first = known == DataId::default() && id != known && self.raft.level() >= state::Level::CHECKPOINTS;
+        if is_first { self.replace_id(datacenter, known, id).await } else { Ok(()) }
+    }
+
+    async fn replace_id(&self, datacenter: &str, expected: DataId, id: DataId) -> Result<(), ProposeError> {
+        let command = Command::PutDataId(PutDataId { datacenter: datacenter.to_owned(), id, expected });
+        self.raft.propose(command.encode().into()).await.map(drop)
+    }
+
+    /// Checks that a source still has the data that was replicated before. The first identity is recorded.
+    ///
+    /// # Errors
+    /// Returns an error if the source was rebuilt. What it lacks was not deleted, and may only exist here.
+    pub(crate) async fn check_source(&self, source: &str, id: DataId) -> Result<(), ProposeError> {
+        self.replicator().seen_ids.lock().unwrap_or_else(PoisonError::into_inner).insert(source.to_owned(), id);
+        self.record_first_id(source, id).await?;
+        let known = self.raft.reader().load().data_id(source);
+        if known == id || known == DataId::default() {
+            return Ok(());
+        }
+        let text = format!(
+            "{source} was rebuilt without its data, so replication is paused: restore a snapshot there, or discard the \
+             replicated data with `consul operator replication -accept-source={source}`"
+        );
+        Err(ProposeError::Failed(RequestError::new(ErrorKind::Failed, text)))
+    }
+
+    /// Accepts the identity that [`Server::check_source`] has last refused.
+    pub(super) async fn accept_source(&self, source: &str) -> Result<(), ProposeError> {
+        let seen = self.replicator().seen_ids.lock().unwrap_or_else(PoisonError::into_inner).get(source).copied();
+        let known = self.raft.reader().load().data_id(source);
+        let Some(id) = seen.filter(|id| *id != known) else {
+            let text = format!("no replication from {source:?} is paused: see `consul operator replication`");
+            return Err(ProposeError::Failed(RequestError::new(ErrorKind::Failed, text)));
+        };
+        self.replace_id(source, known, id).await
     }
 
     /// Returns the replication status of this datacenter.

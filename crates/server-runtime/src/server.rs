@@ -491,6 +491,7 @@ impl Server {
                 | Cluster::SignIntermediate { .. }
                 | Cluster::Peering(_)
                 | Cluster::Replication { .. }
+                | Cluster::AcceptSource { .. }
                 | Cluster::RenewSession { .. } => None,
             },
         }
@@ -612,6 +613,7 @@ impl Server {
             }
             Cluster::RenewSession { id } => self.renew_session(id).await,
             Cluster::Replication { is_of_acls } => Ok(Response::Replication(self.replication(*is_of_acls))),
+            Cluster::AcceptSource { source } => self.accept_source(source).await.map(|()| Response::Done),
             Cluster::SignCertificate { request } => Box::pin(self.sign(request)).await.map_err(ProposeError::Failed),
             Cluster::SignIntermediate { request } => self.sign_intermediate(request).map_err(ProposeError::Failed),
             Cluster::Peering(request) => Box::pin(self.change_peering(request)).await,

@@ -5,7 +5,7 @@
 //! ignored, so a command with a new type, field or meaning needs a new [`Level`].
 
 use model::{
-    AutopilotChange, ConfigEntry, Deregistration, EntryKind, ImportedService, Intention, KvChange, KvCopy,
+    AutopilotChange, ConfigEntry, DataId, Deregistration, EntryKind, ImportedService, Intention, KvChange, KvCopy,
     KvHistoryLimits, MeshCa, NodeCoordinate, Peering, PreparedQuery, Registration, ServiceName, Session, SessionId,
     Timestamp, TxnOp, VirtualIpChange,
 };
@@ -51,6 +51,7 @@ const DELETE_PEERING: u8 = 71;
 const IMPORT_SERVICES: u8 = 72;
 
 const CHECKPOINT: u8 = 80;
+const PUT_DATA_ID: u8 = 81;
 
 /// Change of the replicated state.
 #[derive(Clone, Debug, PartialEq)]
@@ -129,6 +130,8 @@ pub enum Command {
     ImportServices(ImportServices),
     /// Raise the level of the cluster to this one. Each server also computes a digest of its state.
     Checkpoint(Level),
+    /// Record the identity of the data of this datacenter, or of one from which it replicates.
+    PutDataId(PutDataId),
 }
 
 /// Reason why this server cannot apply a command.
@@ -193,6 +196,18 @@ pub struct DeleteIntention {
     /// Name of the destination, if there is no ID.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub destination_name: String,
+}
+
+/// Body of [`Command::PutDataId`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PutDataId {
+    /// Name of the datacenter.
+    pub datacenter: String,
+    /// New identity.
+    pub id: DataId,
+    /// Identity that is replaced. Nothing changes if another one is recorded.
+    pub expected: DataId,
 }
 
 /// Body of [`Command::PutMeshCa`].
@@ -331,6 +346,7 @@ impl Command {
             | Self::PutPeering(_)
             | Self::DeletePeering(_)
             | Self::ImportServices(_) => Level::FIRST,
+            Self::PutDataId(_) => Level::CHECKPOINTS,
             Self::Checkpoint(level) => *level,
         }
     }
@@ -374,6 +390,7 @@ impl Command {
             Self::PutPeering(body) => encode(PUT_PEERING, body),
             Self::DeletePeering(body) => encode(DELETE_PEERING, body),
             Self::ImportServices(body) => encode(IMPORT_SERVICES, body),
+            Self::PutDataId(body) => encode(PUT_DATA_ID, body),
             Self::Checkpoint(_) => encode(CHECKPOINT, &EmptyBody {}),
         };
         bytes[0] = self.level().0;
@@ -450,6 +467,7 @@ impl Command {
             PUT_PEERING => decode(body).map(Self::PutPeering),
             DELETE_PEERING => decode(body).map(Self::DeletePeering),
             IMPORT_SERVICES => decode(body).map(Self::ImportServices),
+            PUT_DATA_ID => decode(body).map(Self::PutDataId),
             CHECKPOINT => Ok(Self::Checkpoint(Level(version))),
             _ if kind & IGNORABLE != 0 => return Err(CommandError::Ignorable(kind)),
             _ => return Err(CommandError::UnknownType(kind)),

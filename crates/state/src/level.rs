@@ -6,7 +6,7 @@
 //! | level | adds |
 //! |---|---|
 //! | 1 | the commands of the programs before version 0.1 |
-//! | 2 | [`crate::Command::Checkpoint`]; all servers check the [`crate::Authorization`] of a command |
+//! | 2 | [`crate::Command::Checkpoint`], [`crate::Command::PutDataId`]; all servers check the [`crate::Authorization`] of a command |
 
 use std::fmt;
 

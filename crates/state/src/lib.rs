@@ -39,7 +39,7 @@ pub use acl_command::AclCommand;
 pub use authorization::{Authorization, PermissionVersion};
 pub use command::{
     Command, CommandError, DeleteConfigEntry, DeleteIntention, DeletePeering, ImportServices, PutConfigEntry,
-    PutMeshCa, PutPeering,
+    PutDataId, PutMeshCa, PutPeering,
 };
 pub use consul::EntryReader;
 pub use instance::Instance;

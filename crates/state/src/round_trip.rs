@@ -72,6 +72,7 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
         index,
         level,
         autopilot,
+        data_ids,
         restored,
         staged,
         nodes,
@@ -109,6 +110,7 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
     let own = vec![
         ("index", format!("{index} at level {level}")),
         ("autopilot", some(autopilot, autopilot.is_some())),
+        ("data_ids", some(data_ids, !data_ids.is_empty())),
         ("restored", some(restored, restored.index > 0)),
         ("staged", some(staged, staged.is_some())),
         ("nodes", tree(nodes)),
@@ -369,6 +371,9 @@ fn command(store: &Store, (kind, a, b): Step) -> Command {
             Command::Restore(RestoreChange { id: 7, step })
         }
         31 | 32 => peering(a, b, store),
+        30 if a % 5 == 0 => {
+            Command::PutDataId(crate::PutDataId { id: model::DataId(b.into()), ..crate::PutDataId::default() })
+        }
         30 => Command::KvHistory(KvHistoryLimits { versions: u32::from(a % 4), bytes: u64::from(b) * 40 }),
         _ => Command::Acl(acl(a % 8, b, a)),
     }

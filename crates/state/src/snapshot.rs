@@ -60,8 +60,9 @@ const COORDINATE: u8 = 20;
 const PREPARED_QUERY: u8 = 22;
 const PEERING: u8 = 70;
 const IMPORTED_SERVICE: u8 = 72;
-// Programs that know no levels can skip it, because level 2 adds no data.
+// Programs that know no levels can skip these, because level 2 adds no data of users.
 const LEVEL: u8 = IGNORABLE | 80;
+const DATA_IDS: u8 = IGNORABLE | 81;
 
 /// State at one index. Creating it takes constant time, because it shares memory with the store.
 #[derive(Clone)]
@@ -169,6 +170,9 @@ impl Snapshot {
         out.write(&self.tables.index.to_le_bytes())?;
         if self.tables.level > Level::FIRST {
             out.record(LEVEL, &self.tables.level)?;
+        }
+        if !self.tables.data_ids.is_empty() {
+            out.record(DATA_IDS, &self.tables.data_ids)?;
         }
         for node in self.tables.nodes.iter() {
             out.record(NODE, node)?;
@@ -467,6 +471,7 @@ fn read_record(draft: &mut Draft, kind: u8, number: u64, body: &[u8]) -> Result<
         PREPARED_QUERY => draft.insert_prepared_query(Arc::new(decode::<PreparedQuery>(body).map_err(malformed)?)),
         PEERING => draft.insert_peering(Arc::new(decode::<Peering>(body).map_err(malformed)?)),
         IMPORTED_SERVICE => draft.insert_imported(decode::<ImportedService>(body).map_err(malformed)?),
+        DATA_IDS => draft.tables.data_ids = decode(body).map_err(malformed)?,
         LEVEL => {
             draft.tables.level = decode(body).map_err(malformed)?;
             Level::SUPPORTED.admit(draft.tables.level)?;

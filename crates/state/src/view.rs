@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::{
-    AutopilotConfig, ConfigEntry, EntryKind, HealthCheck, Intention, Key, KvEntry, KvSince, LockDelay, MeshCa, Node,
-    NodeCoordinate, NodeId, Peering, PreparedQuery, ServiceName, Session, Timestamp, TxnRead, TxnResponse, VirtualIps,
-    WILDCARD,
+    AutopilotConfig, ConfigEntry, DataId, EntryKind, HealthCheck, Intention, Key, KvEntry, KvSince, LockDelay, MeshCa,
+    Node, NodeCoordinate, NodeId, Peering, PreparedQuery, ServiceName, Session, Timestamp, TxnRead, TxnResponse,
+    VirtualIps, WILDCARD,
 };
 
 use crate::apply::{self, read_all};
@@ -59,6 +59,12 @@ impl View {
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         Snapshot::for_archive(self.tables.clone())
+    }
+
+    /// Returns the recorded identity of the data of a datacenter, or the default if it is unknown.
+    #[must_use]
+    pub fn data_id(&self, datacenter: &str) -> DataId {
+        self.tables.data_ids.get(datacenter).copied().unwrap_or_default()
     }
 
     /// Returns the autopilot configuration; `None` until the first leader has written it.

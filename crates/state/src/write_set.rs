@@ -202,6 +202,7 @@ impl WriteSet {
             | Command::KvExpire { .. }
             | Command::KvHistory(_)
             | Command::Checkpoint(_)
+            | Command::PutDataId(_)
             | Command::ImportServices(_) => {}
         }
         set

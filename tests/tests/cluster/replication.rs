@@ -166,3 +166,50 @@ fn keys_are_replicated_in_one_direction_and_resumed() {
     let own = copy.output_of(&["operator", "replication", "-datacenter=dc1"]);
     assert!(own.contains("copies nothing"), "{own}");
 }
+
+#[test]
+fn a_rebuilt_source_deletes_nothing_until_it_is_accepted() {
+    let primary = r#"-hcl=primary_datacenter = "dc1""#;
+    let mut source = Agent::server(&Program::ours(), &["-datacenter=dc1", primary]);
+    let join = format!("-retry-join-wan={}", source.address());
+    let copied = r#"-hcl=kv_replication { source_datacenter = "dc1" prefixes = ["app/"] }"#;
+    source.put("/v1/kv/app/a", "1");
+    source.put("/v1/config", r#"{"Kind": "service-defaults", "Name": "web", "Protocol": "http"}"#);
+    let copy = Agent::server(&Program::ours(), &["-datacenter=dc2", &join, copied, primary]);
+    let paths = ["/v1/kv/app/a", "/v1/config/service-defaults/web"];
+    let until_all = |status| {
+        for path in paths {
+            until(&copy, "", ("GET", path), status, "");
+        }
+    };
+    until_all(200);
+    let snapshot = source.request("GET", "/v1/snapshot", b"").expect("an answer").body;
+
+    let rebuild = |source: &mut Agent| {
+        source.kill();
+        std::fs::remove_dir_all(source.data_dir().join("raft")).expect("the directory is removed");
+        source.restart();
+        source.wait_for_leader();
+        source.put(&format!("/v1/agent/join/{}?wan=1", copy.address()), "");
+        eventually("the pause of both replications", TIMEOUT, || {
+            let rendered = copy.output_of(&["operator", "replication"]);
+            if rendered.matches("dc1 was rebuilt").count() == 2 { Ok(()) } else { Err(rendered) }
+        });
+        for path in paths {
+            assert_eq!(send_request(&copy, "", ("GET", path), "").0, 200, "{path}");
+        }
+    };
+    rebuild(&mut source);
+    source.request_with_retry("PUT", "/v1/snapshot", &snapshot);
+    source.put("/v1/kv/app/restored", "1");
+    until(&copy, "", ("GET", "/v1/kv/app/restored"), 200, "");
+    eventually("both replications", TIMEOUT, || {
+        let rendered = copy.output_of(&["operator", "replication"]);
+        if rendered.contains("rebuilt") { Err(rendered) } else { Ok(()) }
+    });
+    assert!(!copy.command(&["operator", "replication", "-accept-source=dc1"]).status.success());
+
+    rebuild(&mut source);
+    copy.output_of(&["operator", "replication", "-accept-source=dc1"]);
+    until_all(404);
+}

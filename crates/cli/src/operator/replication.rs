@@ -6,8 +6,10 @@ use model::{ReplicationProgress, format_duration};
 
 use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
 use crate::connect::{query_options, with_agent};
-use crate::flags::Parsed;
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::table;
+
+const ACCEPT: &str = "Continue to replicate from this rebuilt datacenter. Deletes replicated data that it lacks.";
 
 /// The row.
 pub const COMMAND: Command = Command {
@@ -16,13 +18,17 @@ pub const COMMAND: Command = Command {
     usage: "[options]",
     about: "Lists the data that this datacenter replicates from others, how far it may be behind, and the last \
             error.",
-    flags: &[],
+    flags: &[Flag::new("accept-source", ValueKind::Text("datacenter"), ACCEPT)],
     shared: Shared::HttpAndServer,
     run: Run::Once(replication),
 };
 
 fn replication(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
+        if let Some(source) = parsed.text("accept-source") {
+            let done = client.accept_replication_source(source, parsed.text("datacenter").unwrap_or_default()).await;
+            return done.map(|()| Report::line("Success")).map_err(|error| Failure::new(format!("Error: {error}")));
+        }
         let found = client.replication(&query_options(parsed)).await;
         let found = found.map_err(|error| Failure::new(format!("Error reading the state of replication: {error}")))?;
         if found.copies.is_empty() {

@@ -54,24 +54,26 @@ pub(super) async fn copy_all(context: &LeaderContext) {
 
 async fn run_replication(context: &LeaderContext, copy: &(ReplicatedKind, String)) {
     let mut state = ReplicationState::new(mark(context, copy));
-    let mut is_failing = false;
+    let mut logged = None;
     loop {
         let mark = mark(context, copy);
         if state.is_over(mark, &copy.0) {
             state = ReplicationState::new(mark);
         }
         match advance(context, copy, &mut state).await {
-            Ok(()) => is_failing = false,
+            Ok(()) => logged = None,
             Err(error) => {
                 context.local.replicator().failed(copy, &error.message);
-                if !is_failing {
+                if logged.as_ref() != Some(&error.kind) {
                     let (name, source) = (copy.0.name(), &copy.1);
                     tracing::warn!(
                         target: "agent::replication", name, source, %error,
                         "replication from another datacenter failed, will retry"
                     );
                 }
-                is_failing = true;
+                logged = Some(error.kind);
+                // The source may have a lower index when it returns, so the next request must not wait for changes.
+                state.seen = 0;
                 sleep(limits::COPY_RETRY).await;
             }
         }
@@ -93,6 +95,7 @@ async fn advance(
     state: &mut ReplicationState,
 ) -> Result<(), RequestError> {
     let (seen, source_changes) = fetch(context, copy, state).await?;
+    context.local.check_source(&copy.1, source_changes.progress.data).await.map_err(to_request_error)?;
     let steps = {
         let view = context.raft.reader().load();
         replication::steps(&view, &copy.0, &copy.1, &source_changes, now().whole_milliseconds())
@@ -135,13 +138,18 @@ async fn fetch(
 }
 
 async fn write(context: &LeaderContext, command: Command) -> Result<(), RequestError> {
-    match context.raft.propose(command.encode().into()).await {
-        Ok(Outcome::Error(text) | Outcome::Denied(text)) => Err(RequestError::new(ErrorKind::Failed, text)),
-        Ok(Outcome::Txn(response)) if !response.errors.is_empty() => {
+    match context.raft.propose(command.encode().into()).await.map_err(to_request_error)? {
+        Outcome::Error(text) | Outcome::Denied(text) => Err(RequestError::new(ErrorKind::Failed, text)),
+        Outcome::Txn(response) if !response.errors.is_empty() => {
             Err(RequestError::new(ErrorKind::Failed, response.errors[0].what.clone()))
         }
-        Ok(_) => Ok(()),
-        Err(ProposeError::Failed(error)) => Err(error),
-        Err(ProposeError::NotLeader) => Err(RequestError::no_leader()),
+        _ => Ok(()),
+    }
+}
+
+fn to_request_error(error: ProposeError) -> RequestError {
+    match error {
+        ProposeError::Failed(error) => error,
+        ProposeError::NotLeader => RequestError::no_leader(),
     }
 }

@@ -184,7 +184,10 @@ pub fn check_cluster(view: &View, caller: &Caller, request: &Cluster) -> Result<
         | Cluster::AutopilotState
         | Cluster::Replication { .. }
         | Cluster::Usage { .. } => Read,
-        Cluster::RemovePeer { .. } | Cluster::TransferLeader { .. } | Cluster::SignIntermediate { .. } => Change,
+        Cluster::RemovePeer { .. }
+        | Cluster::TransferLeader { .. }
+        | Cluster::AcceptSource { .. }
+        | Cluster::SignIntermediate { .. } => Change,
     };
     caller.require(Operator, "", level)
 }

@@ -268,7 +268,7 @@ fn rows(
         Query::ExplainQuery { id_or_name } => prepared_query::explain(view, caller, id_or_name)?,
         Query::ExecuteQuery(wanted) => prepared_query::execute(view, caller, wanted, datacenter)?,
         Query::ServeQuery(wanted) => prepared_query::serve(view, caller, wanted, datacenter),
-        Query::Changes(asked) => Answer::SourceChanges(replication::answer(view, caller, asked)?),
+        Query::Changes(asked) => Answer::SourceChanges(replication::answer(view, caller, asked, datacenter)?),
         Query::Peering(query) => Answer::Document(peering::evaluate(view, query)),
         Query::Imported { peer, query } => imported::rows(view, peer, query, filter)?,
     })

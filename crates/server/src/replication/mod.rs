@@ -78,10 +78,12 @@ impl ReplicatedKind {
         };
         match self {
             Self::Keys(prefix) => match view.kv_since(prefix, after) {
-                since if since.is_complete => since.deleted.into_iter().map(|(key, _)| left(key)).collect(),
+                since if since.is_complete && after > 0 => {
+                    since.deleted.into_iter().map(|(key, _)| left(key)).collect()
+                }
                 _ => Ok(vec![left(prefix.clone())?]),
             },
-            _ if view.index_of(self.source()) <= after => Ok(Vec::new()),
+            _ if after > 0 && view.index_of(self.source()) <= after => Ok(Vec::new()),
             _ => Ok(vec![left(Key::default())?]),
         }
     }
@@ -91,11 +93,16 @@ impl ReplicatedKind {
 ///
 /// # Errors
 /// Returns an error if the caller cannot read all objects. Otherwise, the replica would delete those that are missing.
-pub(crate) fn answer(view: &View, caller: &Caller, asked: &Changes) -> Result<SourceChanges, RequestError> {
-    let index = view.index();
-    // The index of a restored source can be lower. In this case, start from the beginning.
-    let is_ahead = asked.after.written.max(asked.after.deleted) > index;
-    let after = if is_ahead { Progress::default() } else { asked.after };
+pub(crate) fn answer(
+    view: &View,
+    caller: &Caller,
+    asked: &Changes,
+    datacenter: &str,
+) -> Result<SourceChanges, RequestError> {
+    let (index, data) = (view.index(), view.data_id(datacenter));
+    // The index of a restored source can be lower, and that of a rebuilt one has another meaning.
+    let can_continue = asked.after.data == data && asked.after.written.max(asked.after.deleted) <= index;
+    let after = if can_continue { asked.after } else { Progress { data, ..Progress::default() } };
     let mut written = asked.of.written(view, after.written);
     if !written.iter().all(|row| row.is_seen_by(caller)) {
         return Err(acl::denied());
@@ -113,7 +120,7 @@ pub(crate) fn answer(view: &View, caller: &Caller, asked: &Changes) -> Result<So
     };
     let progress = match written.last() {
         Some(last) if !is_all => Progress { written: last.modify_index(), ..after },
-        _ => Progress { written: index, deleted: index },
+        _ => Progress { written: index, deleted: index, data },
     };
     Ok(SourceChanges { written, gone, progress, is_all })
 }

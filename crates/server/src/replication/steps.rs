@@ -72,7 +72,7 @@ fn key_steps(
         }
         _ => None,
     });
-    let value = Blob::new(serde_json::to_vec(&progress).expect("two numbers are JSON"));
+    let value = Blob::new(serde_json::to_vec(&progress).expect("numbers are JSON"));
     let marked = KvChange { key: mark.clone(), value, time, ..KvChange::default() };
     let (mut steps, mut step, mut bytes) = (Vec::new(), Vec::new(), 0);
     for change in deleted.chain(set).chain([marked]) {

@@ -379,6 +379,8 @@ pub enum Cluster {
     DatacenterCoordinates,
     /// Replication status, optionally only for ACLs, from the leader.
     Replication { is_of_acls: bool },
+    /// Continue to replicate from a datacenter that was rebuilt, which replaces the replicated data.
+    AcceptSource { source: String },
     /// Fire a user event in the datacenter. Any server can do so.
     FireEvent {
         /// Event name, for which the caller needs permission.

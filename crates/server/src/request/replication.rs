@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::{AclPolicy, AclRole, AclToken, ConfigEntry, Key, KvEntry};
+use model::{AclPolicy, AclRole, AclToken, ConfigEntry, DataId, Key, KvEntry};
 use serde::{Deserialize, Serialize};
 
 /// Kind of replicated data. Each is replicated separately.
@@ -29,6 +29,8 @@ pub struct Progress {
     pub written: u64,
     /// All deletions up to this index are replicated.
     pub deleted: u64,
+    /// Identity of the data to which the indexes belong.
+    pub data: DataId,
 }
 
 /// Request for changes.

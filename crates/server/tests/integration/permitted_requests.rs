@@ -156,6 +156,7 @@ fn queries_and_cluster_requests_need_exactly_their_permissions() {
         ("keyring:write", keyring(KeyOperation::Use)),
         ("acl:write", Cluster::SaveSnapshot { stale: true }),
         ("operator:read", Cluster::AutopilotState),
+        ("operator:write", Cluster::AcceptSource { source: "dc1".into() }),
         ("operator:write", Cluster::TransferLeader { id: "".into() }),
     ];
     for (grants, request) in requests {

@@ -106,10 +106,20 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
             Outcome::Bool(true)
         }
         Command::Checkpoint(level) => raise_level(draft, level),
+        Command::PutDataId(body) => put_data_id(draft, body),
         Command::ImportServices(body) => {
             Outcome::Bool(draft.import_services(index, &body.name, &body.id, body.services, &body.removed))
         }
     }
+}
+
+fn put_data_id(draft: &mut Draft, body: crate::PutDataId) -> Outcome {
+    let ids = &mut draft.tables.data_ids;
+    let is_expected = ids.get(&body.datacenter).copied().unwrap_or_default() == body.expected;
+    if is_expected {
+        std::sync::Arc::make_mut(ids).insert(body.datacenter, body.id);
+    }
+    Outcome::Bool(is_expected)
 }
 
 fn raise_level(draft: &mut Draft, level: Level) -> Outcome {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::level::Level;
 use crate::restore::{Chunks, RestoreChange, RestoreStep, Staged};
 use crate::snapshot;
 use crate::tables::Draft;
@@ -37,6 +38,10 @@ pub(crate) fn apply_restore(draft: &mut Draft, index: u64, change: RestoreChange
             tables.index = next;
             tables.staged = None;
             tables.level = draft.tables.level;
+            // Keep the identities that the snapshot lacks. Servers of the first level cannot store any.
+            let known = draft.tables.data_ids.iter().chain(tables.data_ids.iter());
+            let known = known.filter(|_| draft.tables.level > Level::FIRST);
+            tables.data_ids = Arc::new(known.map(|(datacenter, id)| (datacenter.clone(), *id)).collect());
             // Keep the secret that the servers share, unless the snapshot contains it. Snapshots of Consul servers do
             // not.
             tables.acl.server_secret = tables.acl.server_secret.take().or(draft.tables.acl.server_secret.take());

@@ -21,11 +21,11 @@ mod services;
 mod sessions;
 mod virtual_ips;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use model::{
-    AutopilotConfig, ConfigEntry, HealthCheck, HeldLock, Key, KvEntry, LockDelay, MeshCa, Node, NodeCoordinate,
+    AutopilotConfig, ConfigEntry, DataId, HealthCheck, HeldLock, Key, KvEntry, LockDelay, MeshCa, Node, NodeCoordinate,
     Peering, PreparedQuery, Session, Timestamp, VirtualIps,
 };
 
@@ -50,6 +50,8 @@ pub(crate) struct Tables {
     pub(crate) level: Level,
     /// Autopilot configuration.
     pub(crate) autopilot: Option<Arc<AutopilotConfig>>,
+    /// Identities of the data of this datacenter and of the sources of its replication, by datacenter.
+    pub(crate) data_ids: Arc<BTreeMap<String, DataId>>,
     /// Effect of restores on indexes.
     pub(crate) restored: Restored,
     /// Chunks of a restore in progress.

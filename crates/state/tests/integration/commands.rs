@@ -2,8 +2,8 @@
 
 use model::{
     AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken, AutopilotChange, AutopilotConfig, Blob,
-    CaRoot, ConfigEntry, Coordinate, Deregistration, EntryKind, ExportVersion, HealthCheck, ImportedService, Intention,
-    Key, KvChange, KvCopy, KvHistoryLimits, KvVerb, MeshCa, Node, NodeCoordinate, NodeIdentity, NodeService,
+    CaRoot, ConfigEntry, Coordinate, DataId, Deregistration, EntryKind, ExportVersion, HealthCheck, ImportedService,
+    Intention, Key, KvChange, KvCopy, KvHistoryLimits, KvVerb, MeshCa, Node, NodeCoordinate, NodeIdentity, NodeService,
     ObjectVerb, Peering, PeeringState, PreparedQuery, QueryDns, Registration, ServiceCheck, ServiceQuery, Session,
     SessionBehavior, Timestamp, Token, TxnOp, TxnRead, VirtualIpChange, hex,
 };
@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use serde::Serialize;
 use state::{
     AclCommand, Command, DeleteConfigEntry, DeleteIntention, DeletePeering, ImportServices, Outcome, PutConfigEntry,
-    PutMeshCa, PutPeering, RestoreChange, RestoreStep, Store,
+    PutDataId, PutMeshCa, PutPeering, RestoreChange, RestoreStep, Store,
 };
 
 const GOLDEN: &str = "tests/golden/commands.txt";
@@ -308,6 +308,10 @@ fn samples() -> Vec<(&'static str, Command)> {
         ("put_peering", Command::PutPeering(PutPeering { peering: peering(), expected_index: 7 })),
         ("delete_peering", Command::DeletePeering(DeletePeering { name: "west".to_owned(), id: PEERING.to_owned() })),
         ("import_services", Command::ImportServices(import())),
+        (
+            "put_data_id",
+            Command::PutDataId(PutDataId { datacenter: "dc1".to_owned(), id: DataId(7), expected: DataId(3) }),
+        ),
     ]
 }
 
