@@ -67,8 +67,8 @@ pub async fn connect(kube: &kube::Client, names: &Names) -> Result<client::Clien
 /// # Errors
 /// Fails when the token contains characters that are invalid in a header.
 pub fn client_of(address: &str, token: &Token) -> Result<client::Client, client::AddressError> {
-    let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
-    client::Client::new(&format!("http://{host}:{PORT_HTTP}"))?.with_timeout(RESPONSE_MAX).with_token(token)
+    let address = model::host_and_port(address, PORT_HTTP);
+    client::Client::new(&format!("http://{address}"))?.with_timeout(RESPONSE_MAX).with_token(token)
 }
 
 /// Returns the management token; empty if ACLs are disabled.

@@ -11,7 +11,9 @@ use crate::metrics::Metrics;
 
 /// Serves requests until the program ends.
 pub async fn serve(address: &str, metrics: Arc<Metrics>) -> Result<()> {
-    let listener = TcpListener::bind(address)
+    let parsed =
+        address.parse().with_context(|| format!("--health-addr: {address} is not an IP address with a port"))?;
+    let listener = TcpListener::bind(&model::listen_candidates(parsed)[..])
         .await
         .with_context(|| format!("cannot listen on {address} for health checks; choose another with --health-addr"))?;
     let series = move || {

@@ -31,8 +31,7 @@ pub async fn report(
     let status = if let Some(proxies) = proxies {
         let mut traffic = MeshTraffic::default();
         for address in proxies {
-            let host = if address.contains(':') { format!("[{address}]") } else { address.clone() };
-            let url = format!("http://{host}:{}/metrics", mesh_pod::METRICS_PORT);
+            let url = format!("http://{}/metrics", model::host_and_port(address, mesh_pod::METRICS_PORT));
             match tokio::time::timeout(METRICS_MAX, text(&url, "", Credential::None, Sent::Nothing)).await {
                 Ok(Ok(metrics)) => traffic.add_metrics(&metrics),
                 // It may be starting or ending.

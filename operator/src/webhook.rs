@@ -53,7 +53,7 @@ pub async fn serve(client: Client, namespace: Option<String>, scope: Scope) -> R
         }
         sleep(RETRY).await;
     };
-    let socket = TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)).await;
+    let socket = TcpListener::bind(&model::listen_candidates((Ipv4Addr::UNSPECIFIED, PORT).into())[..]).await;
     let socket = socket.with_context(|| format!("cannot listen on port {PORT} for the webhook"))?;
     let (sender, tls) = watch::channel(first);
     let renewing = async {

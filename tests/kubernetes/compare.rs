@@ -104,13 +104,13 @@ fn healthy(environment: &Environment, gone: &BTreeSet<String>) -> Result<Option<
     let servers: BTreeSet<String> = pods
         .iter()
         .filter(|pod| pod["metadata"]["labels"]["role"] == "server")
-        .map(|pod| format!("{}:8300", text(pod, "/status/podIP")))
+        .map(|pod| model::host_and_port(&text(pod, "/status/podIP"), 8300))
         .collect();
     if peers.into_iter().collect::<BTreeSet<_>>() != servers {
         return Ok(None);
     }
     for client in pods.iter().filter(|pod| pod["metadata"]["labels"]["role"] == "client") {
-        let address = format!("{}:8500", text(client, "/status/podIP"));
+        let address = model::host_and_port(&text(client, "/status/podIP"), 8500);
         let leader = get(&environment.node_namespace, &address, "/v1/status/leader")?;
         ensure!(leader.contains(":8300"), "a client agent knows no leader: {leader}");
     }
@@ -119,7 +119,7 @@ fn healthy(environment: &Environment, gone: &BTreeSet<String>) -> Result<Option<
 
 fn service(environment: &Environment) -> Result<String> {
     let service = environment.kubectl.get(&["service", "plain"])?;
-    Ok(format!("{}:8500", text(&service, "/spec/clusterIP")))
+    Ok(model::host_and_port(&text(&service, "/spec/clusterIP"), 8500))
 }
 
 fn leader(environment: &Environment) -> Result<String> {

@@ -34,20 +34,23 @@ pub fn register_and_resolve(environment: &Environment) -> Result<()> {
     let pod = kubectl.get(&["pod", "shell-test-node1"])?;
     let address = text(&pod, "/status/podIP");
     let service = format!(r#"{{"Name":"web","Port":8080,"Address":"{address}"}}"#);
+    let kind = if address.contains(':') { "aaaa" } else { "a" };
     let start = Instant::now();
     let response = kubectl.shell("shell-test-node1", &put("consul-agent", "/v1/agent/service/register", &service))?;
     ensure!(response.contains(" 200 "), "register: {response}");
     for name in ["web.service.consul", "consul.service.consul"] {
         wait_for(&format!("{name} in another pod"), RESOLVED_MAX, || {
-            let response = kubectl.shell("shell-test-node2", &format!("nslookup -type=a {name}"))?;
+            let response = kubectl.shell("shell-test-node2", &format!("nslookup -type={kind} {name}"))?;
             Ok((name.starts_with("consul") || response.contains(&address)).then_some(()))
         })?;
         if name.starts_with("web") {
             environment.measurements.ours("register in a pod -> resolved in another", seconds(start.elapsed()));
         }
     }
-    let outside = kubectl.shell("shell-test-node2", "nslookup -type=a kubernetes.default.svc.cluster.local")?;
-    ensure!(outside.contains("10.96.0.1"), "other names must resolve as before: {outside}");
+    let outside =
+        kubectl.shell("shell-test-node2", &format!("nslookup -type={kind} kubernetes.default.svc.cluster.local"))?;
+    let api = text(&kubectl.get(&["service", "kubernetes"])?, "/spec/clusterIP");
+    ensure!(outside.contains(&format!("{api}\n")), "other names must resolve as before: {outside}");
     Ok(())
 }
 

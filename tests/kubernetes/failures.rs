@@ -50,7 +50,7 @@ pub fn all_servers_deleted(environment: &Environment) -> Result<()> {
     let clients = environment.kubectl.list(&["pods", "-l", "app.kubernetes.io/component=client"])?;
     ensure!(clients.len() == 3, "{} client agents", clients.len());
     for client in &clients {
-        let address = format!("{}:8500", text(client, "/status/podIP"));
+        let address = model::host_and_port(&text(client, "/status/podIP"), 8500);
         wait_for("a client agent that answers", Duration::from_secs(120), || {
             let value = get(&environment.node_namespace, &address, "/v1/kv/greeting?raw")?;
             ensure!(value == "hello", "read {value:?}");
@@ -64,7 +64,7 @@ pub fn all_servers_deleted(environment: &Environment) -> Result<()> {
 /// acknowledged again. Checks that no acknowledged write is lost and that the addresses are new.
 fn disturb(environment: &Environment, pods: &[String], act: impl FnOnce() -> Result<()>) -> Result<(Report, Duration)> {
     let service = environment.kubectl.get(&["service", "consul"])?;
-    let address = format!("{}:8500", text(&service, "/spec/clusterIP"));
+    let address = model::host_and_port(&text(&service, "/spec/clusterIP"), 8500);
     let before = server_pods(environment)?;
     let affected: Vec<_> = before.iter().filter(|pod| pods.contains(&text(pod, "/metadata/name"))).collect();
     ensure!(affected.len() == pods.len(), "pods {pods:?} are not all there");

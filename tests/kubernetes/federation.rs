@@ -141,7 +141,7 @@ impl<'a> World<'a> {
     /// Reads a key of one datacenter through another one.
     fn key(&self, site: (&str, &str), key: &str, of: (&str, &str)) -> Result<String> {
         let service = self.environment.kubectl.get(&["service", "consul", "-n", site.0])?;
-        let address = format!("{}:8500", text(&service, "/spec/clusterIP"));
+        let address = model::host_and_port(&text(&service, "/spec/clusterIP"), 8500);
         get(&self.environment.node_namespace, &address, &format!("/v1/kv/{key}?raw&dc={}&token={}", of.1, self.token))
     }
 

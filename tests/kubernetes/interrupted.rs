@@ -112,7 +112,7 @@ impl ClusterUnderTest<'_> {
 
     fn under_load(&self, fault: Fault, what: &str, act: impl FnOnce() -> Result<()>) -> Result<()> {
         let service = self.environment.kubectl.get(&["service", "consul", "-n", NAMESPACE])?;
-        let address = format!("{}:8500", text(&service, "/spec/clusterIP"));
+        let address = model::host_and_port(&text(&service, "/spec/clusterIP"), 8500);
         let load = Load::start(&self.environment.node_namespace, &address)?;
         self.during(fault, what, act)?;
         let report = load.stop()?;

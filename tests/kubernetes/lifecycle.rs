@@ -213,7 +213,7 @@ pub fn greeting(environment: &Environment) -> Result<()> {
 
 fn http(environment: &Environment) -> Result<String> {
     let service = environment.kubectl.get(&["service", "consul"])?;
-    Ok(format!("{}:8500", text(&service, "/spec/clusterIP")))
+    Ok(model::host_and_port(&text(&service, "/spec/clusterIP"), 8500))
 }
 
 fn patch(environment: &Environment, patch: &str) -> Result<()> {

@@ -20,6 +20,7 @@ mod measurements;
 mod mesh;
 mod mesh_access;
 mod mesh_cost;
+mod mesh_paths;
 mod mesh_services;
 mod refusals;
 mod resources;

@@ -10,7 +10,7 @@ use crate::cluster::seconds;
 use crate::environment::Environment;
 use crate::failures::process;
 use crate::kubectl::{Kubectl, text, wait_for};
-use crate::mesh_services;
+use crate::{mesh_paths, mesh_services};
 
 pub const NAMESPACE: &str = "shop";
 /// Timeout for changes to reach all pods.
@@ -23,8 +23,8 @@ pub const SERVER: &str = r#"mkdir -p /tmp/www/cgi-bin && cd /tmp/www/cgi-bin
 printf '#!/bin/sh\necho; echo $REMOTE_ADDR\n' > caller
 printf '#!/bin/sh\necho; while echo line; do sleep 1; done\n' > slow
 echo '#!/bin/sh
-grep -q ":`printf %04X $REMOTE_PORT` [0-9A-F]*:1F90 01" /proc/net/tcp && kind=proxied || kind=plain
-echo; echo $kind ${REMOTE_ADDR##*:} `hostname` | tr -d ]' > route
+grep -q ":`printf %04X $REMOTE_PORT` [0-9A-F]*:1F90 01" /proc/net/tcp* && kind=proxied || kind=plain
+echo; echo $kind "$REMOTE_ADDR" `hostname` | tr -d "[]" | sed s/::ffff://' > route
 chmod +x caller slow route && exec httpd -f -p 8080 -h /tmp/www"#;
 const CALL: &str = "timeout 10 wget -q -O - http://api/cgi-bin/caller";
 /// Beginning of the route of a call through the mesh. The address of the caller and the name of the called pod follow.
@@ -63,12 +63,12 @@ pub fn in_web(kubectl: &Kubectl, line: &str) -> Result<String> {
 /// Returns the address that the called pod sees.
 fn caller(kubectl: &Kubectl) -> Result<String> {
     let seen = in_web(kubectl, CALL)?;
-    Ok(seen.trim().trim_start_matches("[::ffff:").trim_end_matches(']').to_owned())
+    Ok(seen.trim().trim_matches(['[', ']']).trim_start_matches("::ffff:").to_owned())
 }
 
 fn address_of(kubectl: &Kubectl, app: &str) -> Result<Vec<String>> {
     let pods = kubectl.list(&["pods", "-n", NAMESPACE, "-l", &format!("app={app}")])?;
-    Ok(pods.iter().map(|pod| text(pod, "/status/podIP")).collect())
+    Ok(pods.iter().flat_map(mesh_paths::addresses_of).collect())
 }
 
 /// Returns a namespace that takes part in the mesh.
@@ -89,7 +89,10 @@ pub fn one_field(environment: &Environment) -> Result<()> {
     let namespace = meshed_namespace(NAMESPACE);
     let service = json!({
         "apiVersion": "v1", "kind": "Service", "metadata": {"name": "api", "namespace": NAMESPACE},
-        "spec": {"type": "NodePort", "selector": {"app": "api"}, "ports": [{"port": 80, "targetPort": 8080}]},
+        "spec": {
+            "type": "NodePort", "ipFamilyPolicy": "PreferDualStack", "selector": {"app": "api"},
+            "ports": [{"port": 80, "targetPort": 8080}],
+        },
     });
     let (api, web) = (deployment(environment, "api", 2, SERVER), deployment(environment, "web", 1, "sleep 86400"));
     let mut outside = deployment(environment, "outside", 1, "sleep 86400");
@@ -109,25 +112,31 @@ pub fn one_field(environment: &Environment) -> Result<()> {
     enabled_during_a_call(environment)?;
     kubectl.run(&["wait", "--for=condition=Ready", "consulcluster/consul", "--timeout=180s"])?;
 
-    // The cluster DNS may not have read its new configuration yet.
-    wait_for("a call to a virtual address", CHANGED_MAX, || {
-        let seen = in_web(kubectl, &ROUTE.replace("//api/", "//api.virtual.consul/"))?;
-        ensure!(seen.starts_with(PROXIED), "the called pod sees {seen}");
-        Ok(Some(()))
-    })?;
+    // Virtual addresses are IPv4 addresses.
+    if own.iter().any(|address| !address.contains(':')) {
+        // The cluster DNS may not have read its new configuration yet.
+        wait_for("a call to a virtual address", CHANGED_MAX, || {
+            let seen = in_web(kubectl, &ROUTE.replace("//api/", "//api.virtual.consul/"))?;
+            ensure!(seen.starts_with(PROXIED), "the called pod sees {seen}");
+            Ok(Some(()))
+        })?;
+    }
     mesh_services::check(kubectl, true).context("with the mesh")?;
 
     call_from_outside(kubectl).context("callers outside of the mesh are allowed")?;
     denied_and_allowed(kubectl)?;
     replaced_under_load(kubectl)?;
     first_calls(environment)?;
-    outside_refused(environment)?;
+    call_from_outside(kubectl).context("callers outside of the mesh are allowed")?;
+    wait_for("the status to name the caller", CHANGED_MAX, || {
+        let callers = kubectl.run(&["get", "consulcluster/consul", "-o", "jsonpath={.status.mesh.outsideCallers}"])?;
+        Ok(callers.contains("default/outside-").then_some(()))
+    })?;
+    let paths = mesh_paths::refused_in_all_states(environment)?;
 
     disable_mesh(kubectl)?;
     wait_for("plain calls again", CHANGED_MAX, || Ok(in_web(kubectl, ROUTE)?.starts_with("plain ").then_some(())))?;
-    for path in plain_paths(kubectl)? {
-        call_address_from_outside(kubectl, &path).context("a pod still refuses plain callers")?;
-    }
+    paths.finish().context("without the mesh")?;
     kubectl.run(&["delete", "deployment/outside", "--wait=false"])?;
     // Pods of other tests have the same services, whose names belong to this namespace while it takes part.
     kubectl.run(&["label", "namespace", NAMESPACE, "concord.dev/mesh-"])?;
@@ -246,74 +255,6 @@ fn first_calls(environment: &Environment) -> Result<()> {
 
 /// Calls from a pod outside of the mesh.
 fn call_from_outside(kubectl: &Kubectl) -> Result<String> {
-    call_address_from_outside(kubectl, &format!("api.{NAMESPACE}"))
-}
-
-fn call_address_from_outside(kubectl: &Kubectl, address: &str) -> Result<String> {
-    let call = format!("timeout 10 wget -q -O - http://{address}/cgi-bin/caller 2>&1");
+    let call = CALL.replace("//api/", &format!("//api.{NAMESPACE}/"));
     kubectl.run(&["exec", "deploy/outside", "--", "sh", "-c", &call])
-}
-
-/// Returns the addresses of the called pods, and the node ports of their nodes.
-fn plain_paths(kubectl: &Kubectl) -> Result<Vec<String>> {
-    let port = kubectl.get(&["service", "api", "-n", NAMESPACE])?["spec"]["ports"][0]["nodePort"].clone();
-    let pods = kubectl.list(&["pods", "-n", NAMESPACE, "-l", "app=api"])?;
-    let paths = |pod: &Value| {
-        [format!("{}:8080", text(pod, "/status/podIP")), format!("{}:{port}", text(pod, "/status/hostIP"))]
-    };
-    Ok(pods.iter().filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()).flat_map(paths).collect())
-}
-
-/// Checks that no plain call is answered.
-fn ensure_refused(kubectl: &Kubectl, paths: &[String]) -> Result<()> {
-    // A node port chooses one of the pods for each call.
-    let calls = format!(
-        "for path in {}; do for n in 1 2 3 4; do timeout 10 wget -q -O - http://$path/cgi-bin/caller 2>&1; done; done; true",
-        paths.join(" ")
-    );
-    let output = kubectl.run(&["exec", "deploy/outside", "--", "sh", "-c", &calls])?;
-    ensure!(
-        output.matches("refused").count() == 4 * paths.len(),
-        "not all plain calls to {paths:?} were refused: {output}"
-    );
-    Ok(())
-}
-
-/// Refuses callers outside of the mesh. Those in the mesh and the kubelet still reach the pods.
-fn outside_refused(environment: &Environment) -> Result<()> {
-    let kubectl = &environment.kubectl;
-    call_from_outside(kubectl).context("callers outside of the mesh are allowed")?;
-    wait_for("the status to name the caller", CHANGED_MAX, || {
-        let callers = kubectl.run(&["get", "consulcluster/consul", "-o", "jsonpath={.status.mesh.outsideCallers}"])?;
-        Ok(callers.contains("default/outside-").then_some(()))
-    })?;
-
-    set_mesh(kubectl, &json!({"plaintext": "Refused"}))?;
-    wait_for("callers outside of the mesh to be refused", CHANGED_MAX, || match call_from_outside(kubectl) {
-        Err(error) => Ok(format!("{error:#}").contains("refused").then_some(())),
-        Ok(_) => Ok(None),
-    })?;
-    kubectl.run(&["rollout", "status", "daemonset/consul-mesh", "--timeout=180s"])?;
-    let paths = plain_paths(kubectl)?;
-    ensure_refused(kubectl, &paths)?;
-    caller(kubectl).context("callers in the mesh are allowed")?;
-    // More than the three probes after which a pod is not ready.
-    let api = ["wait", "-n", NAMESPACE, "--for=condition=Available=False", "deployment/api", "--timeout=5s"];
-    ensure!(kubectl.run(&api).is_err(), "the kubelet cannot reach the pods");
-
-    let proxies = ["pods", "-l", "app.kubernetes.io/component=mesh"];
-    let old: Vec<String> = kubectl.list(&proxies)?.iter().map(|pod| text(pod, "/metadata/name")).collect();
-    kubectl.run(&[&["delete", "--wait=false"], &proxies[..]].concat())?;
-    let start = Instant::now();
-    while kubectl.list(&proxies)?.iter().any(|pod| old.contains(&text(pod, "/metadata/name"))) {
-        ensure_refused(kubectl, &paths).context("while the proxies are deleted")?;
-        ensure!(start.elapsed() < CHANGED_MAX, "the deleted proxies do not end");
-    }
-    ensure_refused(kubectl, &paths).context("after the proxies were deleted")?;
-    wait_for("the new proxies", CHANGED_MAX, || {
-        let ready = |pod: &Value| pod["status"]["containerStatuses"][0]["ready"] == true;
-        let (pods, set) = (kubectl.list(&proxies)?, kubectl.get(&["daemonset/consul-mesh"])?);
-        Ok((set["status"]["desiredNumberScheduled"] == pods.iter().filter(|pod| ready(pod)).count()).then_some(()))
-    })?;
-    wait_for("calls through the new proxies", CHANGED_MAX, || Ok(caller(kubectl).ok())).map(drop)
 }

@@ -29,7 +29,7 @@ struct Site<'a> {
 pub fn limited_to_nodes(environment: &Environment, namespace: &str) -> Result<()> {
     let kubectl = &environment.kubectl;
     let service = kubectl.get(&["service", "consul", "-n", namespace])?;
-    let address = format!("{}:8500", text(&service, "/spec/clusterIP"));
+    let address = model::host_and_port(&text(&service, "/spec/clusterIP"), 8500);
     let site = Site { environment, namespace, address, token: management_token(environment, namespace)? };
     kubectl.apply(&meshed_namespace(NAMESPACE).to_string())?;
     for (name, node) in PODS {

@@ -11,7 +11,7 @@ use crate::kubectl::{Kubectl, wait_for};
 use crate::mesh::{CHANGED_MAX, SERVER, disable_mesh, meshed_namespace, set_mesh};
 
 const NAMESPACE: &str = "orders";
-const OPERATOR: &[&str] = &["-n", "concord-system", "deployment/concord-operator"];
+pub const OPERATOR: &[&str] = &["-n", "concord-system", "deployment/concord-operator"];
 /// Annotations that ask for Envoy, each in one of its two forms.
 const OWN: (&str, &str) = ("concord.dev/proxy", "envoy");
 const CONSUL_K8S: (&str, &str) = ("consul.hashicorp.com/connect-inject", "true");
@@ -50,7 +50,7 @@ fn declared(cluster: &str, kind: &str, name: &str, mut spec: Value) -> String {
 fn call(kubectl: &Kubectl, from: &str, address: &str) -> Result<String> {
     let line = format!("timeout 10 wget -q -O - http://{address}/cgi-bin/caller 2>&1");
     let seen = kubectl.run(&["exec", "-n", NAMESPACE, &format!("deploy/{from}"), "--", "sh", "-c", &line])?;
-    Ok(seen.trim().trim_start_matches("[::ffff:").trim_end_matches(']').to_owned())
+    Ok(seen.trim().trim_matches(['[', ']']).trim_start_matches("::ffff:").to_owned())
 }
 
 /// Starts pods with and without Envoy, calls in both directions, denies a path, and runs a Job, and a rollout without the operator.

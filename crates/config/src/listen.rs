@@ -49,6 +49,11 @@ pub(crate) fn bind_address(reader: &mut Reader<'_>) -> IpAddr {
     }
 }
 
+/// Returns the address to bind, so that others reach the advertised one. `0.0.0.0` includes IPv6 in Consul.
+pub(crate) fn reachable_at(bind: IpAddr, advertised: IpAddr) -> IpAddr {
+    if bind.is_unspecified() && advertised.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { bind }
+}
+
 /// Returns the configured address, or the bind address, or the only private (or global IPv6) address of the host.
 pub(crate) fn advertise_address(reader: &mut Reader<'_>, bind: IpAddr, host: &Host) -> IpAddr {
     if let Some(ip) = reader.one_ip("advertise_addr") {

@@ -15,7 +15,7 @@ use crate::config::{
 use crate::connect::connect;
 use crate::host::Host;
 use crate::listen::{
-    addresses, advertise_address, bind_address, check_listeners, other_addresses, ports, unix_sockets,
+    addresses, advertise_address, bind_address, check_listeners, other_addresses, ports, reachable_at, unix_sockets,
 };
 use crate::load::Values;
 use crate::network::Network;
@@ -80,6 +80,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
     let peering = crate::peering::peering(reader, &client_addrs, connect.enabled);
     let xds = crate::xds::xds(reader, &client_addrs);
     let advertise_addr = advertise_address(reader, bind_addr, host);
+    let bind_addr = reachable_at(bind_addr, advertise_addr);
     let data_dir = reader.text("data_dir");
     if data_dir.is_empty() && !dev {
         reader.refuse("data_dir", "data_dir cannot be empty");

@@ -36,8 +36,8 @@ const LISTENING: &str = "0A";
 /// Connections to pods from outside of the mesh. They are counted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plaintext {
-    /// Address of the node. Probes of its kubelet are neither counted nor refused.
-    pub node: Ipv4Addr,
+    /// Primary address of the node. Probes of its kubelet are neither counted nor refused.
+    pub node: IpAddr,
     /// Refuse them.
     pub is_refused: bool,
     /// File of the node's network namespace. Defaults to that of the parent process, which is the container runtime.
@@ -47,6 +47,8 @@ pub struct Plaintext {
 /// Network namespace of the node, where a rule distinguishes the kubelet from other callers with the node's address.
 struct NodeNetwork {
     namespace: File,
+    /// Family of the primary address, which probes use.
+    family: Family,
     /// Default time to live of packets.
     ttl: u8,
 }
@@ -64,14 +66,19 @@ impl NodeNetwork {
             return Err(explain(io::Error::other("it is the helper's own network")));
         }
         setns(&namespace, CloneFlags::CLONE_NEWNET).map_err(|error| explain(error.into()))?;
-        let ttl = fs::read_to_string("/proc/sys/net/ipv4/ip_default_ttl")?.trim().parse().map_err(io::Error::other)?;
-        Ok(Self { namespace, ttl })
+        let family = Family::of(plaintext.node);
+        let setting = match family {
+            Family::V4 => "/proc/sys/net/ipv4/ip_default_ttl",
+            Family::V6 => "/proc/sys/net/ipv6/conf/default/hop_limit",
+        };
+        let ttl = fs::read_to_string(setting)?.trim().parse().map_err(io::Error::other)?;
+        Ok(Self { namespace, family, ttl })
     }
 
     /// Adds the rule again if another program has removed it, for example a firewall that restarts.
     fn repair(&self) -> io::Result<()> {
         setns(&self.namespace, CloneFlags::CLONE_NEWNET)?;
-        if netfilter::reserves_ttl()? { Ok(()) } else { netfilter::reserve_ttl(self.ttl) }
+        if netfilter::reserves_ttl(self.family)? { Ok(()) } else { netfilter::reserve_ttl(self.family, self.ttl) }
     }
 }
 
@@ -102,7 +109,7 @@ struct Helper {
 pub fn serve(path: &Path, plaintext: Option<Plaintext>, plugin: Option<Plugin>) -> io::Result<()> {
     let refusing = plaintext.as_ref().filter(|plaintext| plaintext.is_refused).map(NodeNetwork::open).transpose()?;
     if let Some(network) = &refusing {
-        netfilter::reserve_ttl(network.ttl)?;
+        netfilter::reserve_ttl(network.family, network.ttl)?;
     }
     // The proxy runs as another user. Only the containers of its pod see the file.
     let socket = listen_at(path, 0o666)?;
@@ -162,7 +169,7 @@ impl Helper {
             Task::ReleaseNode => {
                 if let Some(network) = &self.refusing {
                     setns(&network.namespace, CloneFlags::CLONE_NEWNET)?;
-                    netfilter::release_ttl()?;
+                    netfilter::release_ttl(network.family)?;
                 }
                 Vec::new()
             }
@@ -232,7 +239,8 @@ impl Helper {
         netfilter::filter(&Inbound {
             open_ports: &ports.plaintext,
             // Depending on the network plugin, the node uses its own address or that of the gateway.
-            node: &[gateways()?, vec![plaintext.node]].concat(),
+            node: &[gateways(Family::of(plaintext.node))?, vec![plaintext.node]].concat(),
+            has_ipv6: has_ipv6()?,
             probe_ports: &ports.probes,
             refuses_without_ttl: self.refusing.as_ref().filter(|_| !ports.is_open).map(|network| network.ttl),
         })
@@ -324,17 +332,31 @@ fn find(pod: &str) -> io::Result<Option<File>> {
 }
 
 /// Returns the gateways of the default routes in the namespace of this thread.
-fn gateways() -> io::Result<Vec<Ipv4Addr>> {
-    Ok(gateways_in(&fs::read_to_string("/proc/thread-self/net/route")?))
+fn gateways(family: Family) -> io::Result<Vec<IpAddr>> {
+    Ok(match family {
+        Family::V4 => gateways_in(&fs::read_to_string("/proc/thread-self/net/route")?),
+        Family::V6 => ipv6_gateways_in(&fs::read_to_string("/proc/thread-self/net/ipv6_route")?),
+    })
+}
+
+/// Reads the kernel's table of IPv6 routes: destination and source with their lengths, then the gateway, as hexadecimal numbers.
+fn ipv6_gateways_in(routes: &str) -> Vec<IpAddr> {
+    let gateway = |line: &str| {
+        let mut fields = line.split_whitespace().skip(1);
+        let is_default = fields.next()? == "00";
+        let gateway = u128::from_str_radix(fields.nth(2)?, 16).ok()?;
+        (is_default && gateway != 0).then(|| Ipv6Addr::from(gateway).into())
+    };
+    routes.lines().filter_map(gateway).collect()
 }
 
 /// Reads the kernel's table of routes: interface, destination and gateway, as hexadecimal numbers in the byte order of the machine.
-fn gateways_in(routes: &str) -> Vec<Ipv4Addr> {
+fn gateways_in(routes: &str) -> Vec<IpAddr> {
     let gateway = |line: &str| {
         let mut fields = line.split_whitespace().skip(1);
         let is_default = fields.next()? == "00000000";
         let gateway = u32::from_str_radix(fields.next()?, 16).ok()?;
-        (is_default && gateway != 0).then(|| Ipv4Addr::from(gateway.to_ne_bytes()))
+        (is_default && gateway != 0).then(|| IpAddr::from(gateway.to_ne_bytes()))
     };
     routes.lines().filter_map(gateway).collect()
 }
@@ -405,5 +427,9 @@ mod tests {
             first.1, first.1, second.1
         );
         assert_eq!(gateways_in(&routes), [first.0, second.0]);
+        let route =
+            |length: u8, gateway: u128| format!("{0:032x} {length:02x} {0:032x} 00 {gateway:032x} 400 eth0\n", 0);
+        let routes = [route(0, 7), route(64, 8), route(0, 0)].concat();
+        assert_eq!(ipv6_gateways_in(&routes), [Ipv6Addr::from(7)]);
     }
 }

@@ -39,7 +39,7 @@
 //! }
 //! ```
 //!
-//! A table for IPv6 redirects and refuses the same connections.
+//! A table for IPv6 has the same rules. The rules for the node and its probes are in the table of the node's primary address.
 //!
 //! The address of the node does not identify the kubelet, because kube-proxy gives
 //! it to connections that it forwards. A rule in the network namespace of the node therefore reserves the node's default time to
@@ -56,7 +56,7 @@
 //! The messages are those of `linux/netfilter/nf_tables.h`.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 
 use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket};
@@ -136,10 +136,6 @@ const STATE_NEW: u32 = 8;
 const TCP: u8 = 6;
 const NETWORK_HEADER: u32 = 1;
 const TRANSPORT_HEADER: u32 = 2;
-/// Position and length of the source address in an IPv4 header.
-const SOURCE_ADDRESS: (u32, u32) = (12, 4);
-/// Position and length of the time to live in an IPv4 header.
-const TTL: (u32, u32) = (8, 1);
 /// Position of the checksum in an IPv4 header.
 const CHECKSUM: u32 = 10;
 const EQUAL: u32 = 0;
@@ -167,10 +163,37 @@ impl Family {
         if has_ipv6 { &[Self::V4, Self::V6] } else { &[Self::V4] }
     }
 
+    /// Returns the family of an address.
+    pub(crate) fn of(address: IpAddr) -> Self {
+        if address.is_ipv4() { Self::V4 } else { Self::V6 }
+    }
+
     /// Returns a message for this family. The family follows the header.
     fn convert(self, mut message: Vec<u8>) -> Vec<u8> {
         message[HEADER_BYTES] = self as u8;
         message
+    }
+
+    /// Returns the position and length of the source address in a header.
+    fn source(self) -> (u32, u32) {
+        match self {
+            Self::V4 => (12, 4),
+            Self::V6 => (8, 16),
+        }
+    }
+
+    /// Returns the position and length of the time to live (hop limit) in a header.
+    fn ttl(self) -> (u32, u32) {
+        match self {
+            Self::V4 => (8, 1),
+            Self::V6 => (7, 1),
+        }
+    }
+
+    /// Returns the attributes that give a set addresses as its elements.
+    fn set_of_addresses(self) -> Vec<u8> {
+        let kind = if self == Self::V4 { IPV4_ADDRESS } else { IPV6_ADDRESS };
+        [number(4, kind), number(5, self.source().1), number(10, self as u32)].concat()
     }
 
     /// Returns the position and length of the destination address in a header.
@@ -194,8 +217,10 @@ impl Family {
 pub(crate) struct Inbound<'a> {
     /// Ports that accept all callers.
     pub open_ports: &'a [u16],
-    /// Addresses with which the node calls the pod.
-    pub node: &'a [Ipv4Addr],
+    /// Addresses with which the node calls the pod, of the family for which [`reserve_ttl`] is called.
+    pub node: &'a [IpAddr],
+    /// The pod has an IPv6 address.
+    pub has_ipv6: bool,
     /// Ports that the node may call.
     pub probe_ports: &'a [u16],
     /// Time to live that [`reserve_ttl`] has reserved, if other connections are refused. Otherwise they are only counted.
@@ -260,29 +285,30 @@ pub(crate) fn mark_replies(has_ipv6: bool) -> io::Result<()> {
 
 /// Counts or refuses connections from outside of the mesh in the namespace of this thread. Replaces earlier rules.
 pub(crate) fn filter(inbound: &Inbound<'_>) -> io::Result<()> {
-    let mut exceptions = empty_chain(INPUT, HOOK_INPUT);
-    exceptions.push(accept(INPUT, &[load_meta(META_INPUT_NAME), equals(&interface("lo"))]));
-    exceptions.extend(inbound.open_ports.iter().map(|port| accept(INPUT, &[is_to_port(*port)])));
-    let mut messages = exceptions.clone();
-    let load_source = load_header(NETWORK_HEADER, SOURCE_ADDRESS);
-    let has_ttl = inbound.refuses_without_ttl.map(|ttl| has_ttl(ttl.saturating_sub(1), ttl)).unwrap_or_default();
-    let ports: Vec<_> = inbound.probe_ports.iter().copied().map(is_to_port).collect();
-    for (address, port) in inbound.node.iter().flat_map(|address| ports.iter().map(move |port| (address, port))) {
-        messages.push(accept(INPUT, &[load_source.clone(), equals(&address.octets()), port.clone(), has_ttl.clone()]));
-    }
-    messages.push(message(NEW_SET, CREATE, &callers_from_outside()));
-    messages.push(rule(INPUT, &[&is_new_connection()[..], &[load_source, count_register()]].concat()));
-    if inbound.refuses_without_ttl.is_none() {
-        accept_ipv6()?;
-        return send(&messages);
-    }
-    let refusal = rule(INPUT, &[&is_new_connection()[..], &[reject_with_reset()]].concat());
-    messages.push(refusal.clone());
     // Pods without an IPv6 address from Kubernetes still have a link-local one.
-    if std::fs::exists("/proc/thread-self/net/if_inet6")? {
-        messages.extend(exceptions.into_iter().chain([refusal]).map(|message| Family::V6.convert(message)));
+    let refuses_ipv6 = inbound.refuses_without_ttl.is_some() && std::fs::exists("/proc/thread-self/net/if_inet6")?;
+    let has_ipv6 = inbound.has_ipv6 || refuses_ipv6;
+    if !has_ipv6 {
+        accept_ipv6()?;
     }
-    send(&messages)
+    send_for(has_ipv6, |family| {
+        let mut messages = empty_chain(INPUT, HOOK_INPUT);
+        messages.push(accept(INPUT, &[load_meta(META_INPUT_NAME), equals(&interface("lo"))]));
+        messages.extend(inbound.open_ports.iter().map(|port| accept(INPUT, &[is_to_port(*port)])));
+        let load_source = load_header(NETWORK_HEADER, family.source());
+        let reserved = inbound.refuses_without_ttl.map(|ttl| has_ttl(family, ttl.saturating_sub(1), ttl));
+        for address in inbound.node.iter().filter_map(|address| family.bytes(address)) {
+            let is_kubelet = [load_source.clone(), equals(&address), reserved.clone().unwrap_or_default()].concat();
+            let probe = |port: &u16| accept(INPUT, &[is_kubelet.clone(), is_to_port(*port)]);
+            messages.extend(inbound.probe_ports.iter().map(probe));
+        }
+        messages.push(message(NEW_SET, CREATE, &callers_from_outside(family)));
+        messages.push(rule(INPUT, &[&is_new_connection()[..], &[load_source, count_register()]].concat()));
+        if inbound.refuses_without_ttl.is_some() {
+            messages.push(rule(INPUT, &[&is_new_connection()[..], &[reject_with_reset()]].concat()));
+        }
+        messages
+    })
 }
 
 /// Accepts all connections in the namespace of this thread again.
@@ -292,26 +318,26 @@ pub(crate) fn accept_all() -> io::Result<()> {
 }
 
 fn accept_ipv6() -> io::Result<()> {
-    // The chain only exists where connections were refused.
+    // The chain only exists where connections were counted or refused.
     if !has_chain(Family::V6, INPUT)? {
         return Ok(());
     }
-    send(&[Family::V6.convert(message(DELETE_RULE, 0, &[text(1, TABLE), text(2, INPUT)].concat()))])
+    send_to(Family::V6, vec![message(DELETE_RULE, 0, &[text(1, TABLE), text(2, INPUT)].concat())])
 }
 
 /// Reserves a time to live for connections of root processes, in the namespace of this thread, which is that of the node.
-pub(crate) fn reserve_ttl(ttl: u8) -> io::Result<()> {
+pub(crate) fn reserve_ttl(family: Family, ttl: u8) -> io::Result<()> {
     let mut messages = empty_chain(POSTROUTING, HOOK_POSTROUTING);
     // Forwarded packets have no socket in this namespace.
     messages.push(accept(POSTROUTING, &[load_meta(META_USER), equals(&0_u32.to_ne_bytes())]));
-    let lower = [has_ttl(ttl.saturating_sub(1), ttl.saturating_add(1)), set_ttl(ttl.saturating_sub(2))];
+    let lower = [has_ttl(family, ttl.saturating_sub(1), ttl.saturating_add(1)), set_ttl(family, ttl.saturating_sub(2))];
     messages.push(rule(POSTROUTING, &[&is_new_connection()[..], &lower].concat()));
-    send(&messages)
+    send_to(family, messages)
 }
 
 /// Returns whether the namespace of this thread has the chain of [`reserve_ttl`].
-pub(crate) fn reserves_ttl() -> io::Result<bool> {
-    has_chain(Family::V4, POSTROUTING)
+pub(crate) fn reserves_ttl(family: Family) -> io::Result<bool> {
+    has_chain(family, POSTROUTING)
 }
 
 fn has_chain(family: Family, name: &str) -> io::Result<bool> {
@@ -325,15 +351,26 @@ fn has_chain(family: Family, name: &str) -> io::Result<bool> {
 }
 
 /// Removes the rules of [`reserve_ttl`] from the namespace of this thread, if it has them.
-pub(crate) fn release_ttl() -> io::Result<()> {
-    send(&[message(NEW_TABLE, CREATE, &text(1, TABLE)), message(DELETE_TABLE, 0, &text(1, TABLE))])
+pub(crate) fn release_ttl(family: Family) -> io::Result<()> {
+    send_to(family, vec![message(NEW_TABLE, CREATE, &text(1, TABLE)), message(DELETE_TABLE, 0, &text(1, TABLE))])
 }
 
 /// Returns the callers from outside of the mesh in the namespace of this thread, with their new connections in the last hour.
-pub(crate) fn outside() -> io::Result<Vec<(Ipv4Addr, u64)>> {
+pub(crate) fn outside() -> io::Result<Vec<(IpAddr, u64)>> {
+    let families = Family::all(has_chain(Family::V6, INPUT)?).iter();
+    Ok(families.copied().map(outside_of).collect::<io::Result<Vec<_>>>()?.concat())
+}
+
+fn outside_of(family: Family) -> io::Result<Vec<(IpAddr, u64)>> {
     let socket = open()?;
-    let request =
-        packet(NFTABLES << 8 | GET_ELEMENT, REQUEST | DUMP, 0, IPV4, 0, &[text(1, TABLE), text(2, OUTSIDE)].concat());
+    let request = packet(
+        NFTABLES << 8 | GET_ELEMENT,
+        REQUEST | DUMP,
+        0,
+        family as u8,
+        0,
+        &[text(1, TABLE), text(2, OUTSIDE)].concat(),
+    );
     sendto(socket.as_raw_fd(), &request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
     let (mut callers, mut buffer) = (Vec::new(), vec![0; 64 << 10]);
     loop {
@@ -368,8 +405,8 @@ fn is_to_port(port: u16) -> Vec<u8> {
         .concat()
 }
 
-fn has_ttl(min: u8, max: u8) -> Vec<u8> {
-    [load_header(NETWORK_HEADER, TTL), compare(AT_LEAST, &[min]), compare(AT_MOST, &[max])].concat()
+fn has_ttl(family: Family, min: u8, max: u8) -> Vec<u8> {
+    [load_header(NETWORK_HEADER, family.ttl()), compare(AT_LEAST, &[min]), compare(AT_MOST, &[max])].concat()
 }
 
 /// Matches the first packet of a TCP connection.
@@ -411,6 +448,11 @@ fn open() -> io::Result<OwnedFd> {
 fn send_for(has_ipv6: bool, messages: impl Fn(Family) -> Vec<Vec<u8>>) -> io::Result<()> {
     let of = |family: &Family| messages(*family).into_iter().map(|it| family.convert(it)).collect::<Vec<_>>();
     send(&Family::all(has_ipv6).iter().flat_map(of).collect::<Vec<_>>())
+}
+
+/// Sends messages for one family as one transaction.
+fn send_to(family: Family, messages: Vec<Vec<u8>>) -> io::Result<()> {
+    send(&messages.into_iter().map(|message| family.convert(message)).collect::<Vec<_>>())
 }
 
 /// Sends messages as one transaction and waits for the result.
@@ -476,13 +518,15 @@ fn find<'a>(bytes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
 }
 
 /// Reads the addresses and counters in a message about the elements of a set.
-fn elements(body: &[u8]) -> Vec<(Ipv4Addr, u64)> {
+fn elements(body: &[u8]) -> Vec<(IpAddr, u64)> {
     // The list comes after the header of netfilter.
     let list = body.get(4..).and_then(|body| find(body, &[3])).unwrap_or_default();
     let read = |element: &[u8]| {
-        let address: [u8; 4] = find(element, &[1, 1])?.try_into().ok()?;
+        let bytes = find(element, &[1, 1])?;
+        let ipv4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+        let address = ipv4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?;
         let packets = find(element, &[7, 2, 2])?.first_chunk().map(|count| u64::from_be_bytes(*count))?;
-        Some((Ipv4Addr::from(address), packets))
+        Some((address, packets))
     };
     attributes(list).filter_map(|(_, element)| read(element)).collect()
 }
@@ -533,16 +577,15 @@ fn chain(name: &str, kind: &str, hook: u32, priority: u32) -> Vec<u8> {
 }
 
 /// Describes the set of callers from outside of the mesh.
-fn callers_from_outside() -> Vec<u8> {
+fn callers_from_outside(family: Family) -> Vec<u8> {
     const HOUR_MILLISECONDS: u64 = 3_600_000;
     const CALLERS_MAX: u32 = 1024;
-    let properties = [(3, DYNAMIC_WITH_TIMEOUT), (4, IPV4_ADDRESS), (5, 4)].map(|(kind, value)| number(kind, value));
     [
         text(1, TABLE),
         text(2, OUTSIDE),
-        properties.concat(),
+        number(3, DYNAMIC_WITH_TIMEOUT),
+        family.set_of_addresses(),
         nested(9, &[number(1, CALLERS_MAX)]),
-        number(10, 1),
         attribute(11, &HOUR_MILLISECONDS.to_be_bytes()),
     ]
     .concat()
@@ -550,9 +593,7 @@ fn callers_from_outside() -> Vec<u8> {
 
 /// Describes the set of the addresses in the mesh.
 fn mesh_addresses(family: Family) -> Vec<u8> {
-    let kind = if family == Family::V4 { IPV4_ADDRESS } else { IPV6_ADDRESS };
-    [text(1, TABLE), text(2, MESH), number(4, kind), number(5, family.destination().1), number(10, family as u32)]
-        .concat()
+    [text(1, TABLE), text(2, MESH), family.set_of_addresses()].concat()
 }
 
 fn rule(chain: &str, expressions: &[Vec<u8>]) -> Vec<u8> {
@@ -590,11 +631,17 @@ fn compare(operation: u32, value: &[u8]) -> Vec<u8> {
     expression("cmp", &[number(1, REGISTER), number(2, operation), nested(3, &[attribute(1, value)])].concat())
 }
 
-/// Sets the time to live of a TCP packet. The protocol is written with it, because the checksum covers pairs of bytes.
-fn set_ttl(ttl: u8) -> Vec<u8> {
+/// Sets the time to live of a TCP packet.
+fn set_ttl(family: Family, ttl: u8) -> Vec<u8> {
     const INTERNET_CHECKSUM: u32 = 1;
-    let fields = [(5, REGISTER), (2, NETWORK_HEADER), (3, TTL.0), (4, 2), (6, INTERNET_CHECKSUM), (7, CHECKSUM)];
-    [load_value(&[ttl, TCP]), expression("payload", &fields.map(|(kind, value)| number(kind, value)).concat())].concat()
+    let (value, checksum): (&[u8], &[_]) = match family {
+        // The protocol is written with it, because the checksum covers pairs of bytes.
+        Family::V4 => (&[ttl, TCP], &[(6, INTERNET_CHECKSUM), (7, CHECKSUM)]),
+        Family::V6 => (&[ttl], &[]),
+    };
+    let place = [(5, REGISTER), (2, NETWORK_HEADER), (3, family.ttl().0), (4, value.len() as u32)];
+    let fields: Vec<u8> = place.iter().chain(checksum).flat_map(|(kind, value)| number(*kind, *value)).collect();
+    [load_value(value), expression("payload", &fields)].concat()
 }
 
 fn load_value(value: &[u8]) -> Vec<u8> {

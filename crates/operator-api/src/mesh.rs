@@ -111,9 +111,11 @@ pub enum Plaintext {
 
 /// Returns the names of pods, as `NAMESPACE/NAME`, by their address.
 pub fn pod_names<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> BTreeMap<String, String> {
-    let name = |pod: &Pod| {
-        let address = pod.status.as_ref()?.pod_ip.clone()?;
-        Some((address, format!("{}/{}", pod.namespace()?, pod.name_any())))
+    let names = |pod: &Pod| {
+        let status = pod.status.as_ref()?;
+        let name = format!("{}/{}", pod.namespace()?, pod.name_any());
+        let addresses = status.pod_ip.iter().chain(status.pod_ips.iter().flatten().map(|address| &address.ip));
+        Some(addresses.map(|address| (address.clone(), name.clone())).collect::<Vec<_>>())
     };
-    pods.into_iter().filter_map(name).collect()
+    pods.into_iter().filter_map(names).flatten().collect()
 }

@@ -79,8 +79,7 @@ async fn server_address(kube: &kube::Client, namespace: &str, name: &str) -> Res
     let pods = pods.list(&ListParams::default().labels(&Names::of(&cluster).server_query())).await?;
     let address = pods.items.iter().filter(|pod| is_ready(pod)).find_map(|pod| pod.status.as_ref()?.pod_ip.clone());
     let address = address.ok_or_else(|| AccessError::NoServer(name.to_owned()))?;
-    let host = if address.contains(':') { format!("[{address}]") } else { address };
-    Ok(format!("http://{host}:{PORT_HTTP}"))
+    Ok(format!("http://{}", model::host_and_port(&address, PORT_HTTP)))
 }
 
 /// Returns whether a pod is ready and not being deleted.

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
 use super::images::COREDNS;
-use super::layout::{Layout, Node, Purpose, SERVICE_DNS};
+use super::layout::{Layout, Node, Purpose};
 use super::{Cluster, wait_until};
 use crate::shell::{run, run_with_input};
 use crate::tools;
@@ -21,7 +21,7 @@ pub fn install(cluster: &Cluster) -> Result<()> {
     let manifest = std::fs::read_to_string(&path)
         .with_context(|| format!("cannot read {}", path.display()))?
         .replace("${COREDNS_IMAGE}", COREDNS)
-        .replace("${DNS_ADDRESS}", SERVICE_DNS)
+        .replace("${DNS_ADDRESS}", cluster.layout.primary().dns_service())
         .replace("${FIRST_NODE}", &cluster.layout.nodes()[0].name());
     run_with_input(cluster.kubectl().args(["apply", "-f", "-"]), &manifest)?;
     create_volumes(cluster)?;

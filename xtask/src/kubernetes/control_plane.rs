@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use super::Cluster;
-use super::layout::{POD_RANGE, SERVICE_RANGE};
+use super::layout::Family;
 use super::wait_until;
 use crate::shell::run;
 
@@ -40,8 +40,8 @@ fn start_api_server(cluster: &Cluster) -> Result<()> {
     cluster.start(&cluster.first(), "kube-apiserver", "kube-apiserver", |api| {
         api.args([
             "--etcd-servers=http://127.0.0.1:2379".to_owned(),
-            format!("--service-cluster-ip-range={SERVICE_RANGE}"),
-            format!("--advertise-address={}", cluster.first().address()),
+            format!("--service-cluster-ip-range={}", cluster.layout.for_families(Family::service_range)),
+            format!("--advertise-address={}", cluster.first().address(cluster.layout.primary())),
             "--secure-port=6443".into(),
             file("client-ca-file", "ca.crt"),
             file("tls-cert-file", "apiserver.crt"),
@@ -76,7 +76,7 @@ fn start_controllers(cluster: &Cluster) -> Result<()> {
                 pki("root-ca-file", "ca.crt"),
                 pki("cluster-signing-cert-file", "ca.crt"),
                 pki("cluster-signing-key-file", "ca.key"),
-                format!("--cluster-cidr={POD_RANGE}"),
+                format!("--cluster-cidr={}", cluster.layout.for_families(Family::pod_range)),
                 "--leader-elect=false".into(),
             ]);
         })

@@ -5,20 +5,63 @@
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 
 use crate::tools;
 
 /// Number of nodes in a cluster.
 pub const NODES: usize = 3;
-/// Address range of Services.
-pub const SERVICE_RANGE: &str = "10.96.0.0/16";
-/// Address of the API server's Service.
-pub const SERVICE_KUBERNETES: &str = "10.96.0.1";
-/// Address of the cluster DNS Service.
-pub const SERVICE_DNS: &str = "10.96.0.10";
-/// Address range of pods.
-pub const POD_RANGE: &str = "10.244.0.0/16";
+/// Environment variable with the IP families of a new cluster: `ipv4` (the default), `ipv6`, or both, the primary one first.
+const FAMILIES: &str = "KUBERNETES_FAMILIES";
+
+/// Addresses of one IP family.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Family {
+    /// IPv4.
+    V4,
+    /// IPv6, with unique local addresses.
+    V6,
+}
+
+impl Family {
+    fn choose<T>(self, ipv4: T, ipv6: T) -> T {
+        if self == Self::V4 { ipv4 } else { ipv6 }
+    }
+
+    /// Returns the address range of Services.
+    pub fn service_range(self) -> &'static str {
+        self.choose("10.96.0.0/16", "fd96::/112")
+    }
+
+    /// Returns the address of the API server's Service.
+    pub fn kubernetes_service(self) -> &'static str {
+        self.choose("10.96.0.1", "fd96::1")
+    }
+
+    /// Returns the address of the cluster DNS Service.
+    pub fn dns_service(self) -> &'static str {
+        self.choose("10.96.0.10", "fd96::10")
+    }
+
+    /// Returns the address range of all pods.
+    pub fn pod_range(self) -> &'static str {
+        self.choose("10.244.0.0/16", "fd44::/16")
+    }
+
+    /// Returns the range of all addresses.
+    pub fn everywhere(self) -> &'static str {
+        self.choose("0.0.0.0/0", "::/0")
+    }
+}
+
+fn families() -> Result<Vec<Family>> {
+    let parse = |name| match name {
+        "ipv4" => Ok(Family::V4),
+        "ipv6" => Ok(Family::V6),
+        _ => bail!("{FAMILIES}: unknown family {name:?}; use ipv4, ipv6 or ipv4,ipv6"),
+    };
+    std::env::var(FAMILIES).as_deref().unwrap_or("ipv4").split(',').map(parse).collect()
+}
 
 /// Clusters that can run on this machine at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,13 +102,25 @@ pub struct Layout {
     pub cache: PathBuf,
     /// Directory with the state of the running cluster, which `down` removes.
     pub run: PathBuf,
+    /// IP families, at least one, with the primary one first.
+    pub families: Vec<Family>,
 }
 
 impl Layout {
     /// Returns the layout of a cluster in the user's cache directory.
     pub fn new(purpose: Purpose) -> Result<Self> {
         let cache = tools::cache()?;
-        Ok(Self { purpose, run: cache.join(purpose.dir()), cache })
+        Ok(Self { purpose, run: cache.join(purpose.dir()), cache, families: families()? })
+    }
+
+    /// Returns the primary IP family.
+    pub fn primary(&self) -> Family {
+        self.families[0]
+    }
+
+    /// Returns a value for each IP family, separated by commas.
+    pub fn for_families<T: Into<String>>(&self, value: impl Fn(Family) -> T) -> String {
+        self.families.iter().map(|family| value(*family).into()).collect::<Vec<_>>().join(",")
     }
 
     /// Returns the name of the network namespace with the bridge between the nodes.
@@ -132,13 +187,13 @@ impl Node {
     }
 
     /// Returns the node's address.
-    pub fn address(&self) -> String {
-        format!("10.10.0.1{}", self.number)
+    pub fn address(&self, family: Family) -> String {
+        format!("{}{}", family.choose("10.10.0.1", "fd10::1"), self.number)
     }
 
     /// Returns the address range of the pods on this node.
-    pub fn pod_range(&self) -> String {
-        format!("10.244.{}.0/24", self.number)
+    pub fn pod_range(&self, family: Family) -> String {
+        family.choose(format!("10.244.{}.0/24", self.number), format!("fd44:{}::/64", self.number))
     }
 
     /// Returns the path of containerd's socket.

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::layout::{Layout, Node, SERVICE_RANGE};
+use super::layout::{Family, Layout, Node};
 use crate::shell::{command, run};
 
 /// Creates the namespaces, their links and routes.
@@ -16,34 +16,43 @@ pub fn create(layout: &Layout) -> Result<()> {
     ip_in(&fabric, "link set br0 up")?;
     let nodes = layout.nodes();
     for node in &nodes {
-        create_node(&fabric, node)?;
+        create_node(layout, node)?;
     }
     for node in &nodes {
         for peer in nodes.iter().filter(|peer| peer.number != node.number) {
-            let route = format!("route add {} via {}", peer.pod_range(), peer.address());
-            ip_in(&node.namespace(), &route)?;
+            for &family in &layout.families {
+                let route = format!("route add {} via {}", peer.pod_range(family), peer.address(family));
+                ip_in(&node.namespace(), &route)?;
+            }
         }
     }
     Ok(())
 }
 
-fn create_node(fabric: &str, node: &Node) -> Result<()> {
-    let (namespace, address) = (node.namespace(), node.address());
+fn create_node(layout: &Layout, node: &Node) -> Result<()> {
+    let (namespace, fabric) = (node.namespace(), &layout.fabric());
     ip("netns", &["add", &namespace])?;
     let link = format!("cnode{}", node.number);
     ip("link", &["add", &link, "netns", fabric, "type", "veth", "peer", "name", "eth0", "netns", &namespace])?;
     ip_in(fabric, &format!("link set {link} master br0 up"))?;
-    ip_in(&namespace, &format!("addr add {address}/24 dev eth0"))?;
     ip_in(&namespace, "link set eth0 up")?;
     ip_in(&namespace, "link set lo up")?;
     // Packets to a Service need a route before kube-proxy's rules rewrite them. A bridge without ports replaces the
     // dummy interface, which not every kernel supports.
     ip_in(&namespace, "link add services type bridge")?;
     ip_in(&namespace, "link set services up")?;
-    ip_in(&namespace, &format!("route add {SERVICE_RANGE} dev services src {address}"))?;
-    run(enter(&namespace, "sysctl").args(["-qw", "net.ipv4.ip_forward=1"]))?;
-    // The setting does not exist on kernels where the rules always apply to bridged packets.
-    let _ = run(enter(&namespace, "sysctl").args(["-qw", "net.bridge.bridge-nf-call-iptables=1"]));
+    for &family in &layout.families {
+        let (length, forwarding, bridged) = match family {
+            Family::V4 => ("24", "net.ipv4.ip_forward=1", "net.bridge.bridge-nf-call-iptables=1"),
+            Family::V6 => ("64 nodad", "net.ipv6.conf.all.forwarding=1", "net.bridge.bridge-nf-call-ip6tables=1"),
+        };
+        let address = node.address(family);
+        ip_in(&namespace, &format!("addr add dev eth0 {address}/{length}"))?;
+        ip_in(&namespace, &format!("route add {} dev services src {address}", family.service_range()))?;
+        run(enter(&namespace, "sysctl").args(["-qw", forwarding]))?;
+        // The setting does not exist on kernels where the rules always apply to bridged packets.
+        let _ = run(enter(&namespace, "sysctl").args(["-qw", bridged]));
+    }
     Ok(())
 }
 

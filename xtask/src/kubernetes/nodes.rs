@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 
 use super::components::program;
 use super::images::{self, BUSYBOX, COREDNS, PAUSE};
-use super::layout::{Layout, Node, POD_RANGE, SERVICE_DNS};
+use super::layout::{Family, Layout, Node};
 use super::{Cluster, mounts, wait_until};
 use crate::shell::{command, run};
 
@@ -23,7 +23,10 @@ pub fn start_containerd(cluster: &Cluster, node: &Node) -> Result<()> {
         let plugin = plugin?;
         std::os::unix::fs::symlink(plugin.path(), plugins.join(plugin.file_name()))?;
     }
-    std::fs::write(node.dir.join(mounts::PLUGIN_CONFIG.0).join("10-bridge.conflist"), cni_config(node))?;
+    std::fs::write(
+        node.dir.join(mounts::PLUGIN_CONFIG.0).join("10-bridge.conflist"),
+        cni_config(&cluster.layout, node),
+    )?;
     let config = node.dir.join("containerd.toml");
     std::fs::write(&config, containerd_config(node))?;
     make_cgroup(&node.namespace())?;
@@ -71,7 +74,7 @@ pub fn start_kubelet(cluster: &Cluster, node: &Node) -> Result<()> {
             format!("--root-dir={}", root.display()),
             format!("--cert-dir={}", root.join("pki").display()),
             format!("--hostname-override={}", node.name()),
-            format!("--node-ip={}", node.address()),
+            format!("--node-ip={}", layout.for_families(|family| node.address(family))),
         ]);
     })?;
     let config = node.dir.join("proxy.yaml");
@@ -136,7 +139,9 @@ fn remove_cgroup_tree(dir: &Path) {
     let _ = std::fs::remove_dir(dir);
 }
 
-fn cni_config(node: &Node) -> String {
+fn cni_config(layout: &Layout, node: &Node) -> String {
+    let range = |family: &Family| serde_json::json!([{"subnet": node.pod_range(*family)}]);
+    let route = |family: &Family| serde_json::json!({"dst": family.everywhere()});
     serde_json::json!({
         "cniVersion": "0.4.0",
         "name": "concord-test",
@@ -146,8 +151,8 @@ fn cni_config(node: &Node) -> String {
                 "ipam": {
                     "type": "host-local",
                     "dataDir": node.dir.join("ipam"),
-                    "ranges": [[{"subnet": node.pod_range()}]],
-                    "routes": [{"dst": "0.0.0.0/0"}],
+                    "ranges": layout.families.iter().map(range).collect::<Vec<_>>(),
+                    "routes": layout.families.iter().map(route).collect::<Vec<_>>(),
                 },
             },
             {"type": "portmap", "capabilities": {"portMappings": true}},
@@ -194,7 +199,7 @@ fn kubelet_config(layout: &Layout, node: &Node) -> String {
         "tlsCertFile": layout.pki(&format!("{}.crt", node.name())),
         "tlsPrivateKeyFile": layout.pki(&format!("{}.key", node.name())),
         "clusterDomain": "cluster.local",
-        "clusterDNS": [SERVICE_DNS],
+        "clusterDNS": [layout.primary().dns_service()],
         "cgroupDriver": "cgroupfs",
         "cgroupRoot": format!("/{}", node.namespace()),
         "cgroupsPerQOS": true,
@@ -221,7 +226,7 @@ fn proxy_config(layout: &Layout, node: &Node) -> String {
         "clientConnection": {"kubeconfig": layout.run.join("proxy.kubeconfig")},
         "hostnameOverride": node.name(),
         "mode": "iptables",
-        "clusterCIDR": POD_RANGE,
+        "clusterCIDR": layout.for_families(Family::pod_range),
         // Otherwise, kube-proxy tries to change limits of the whole machine and fails.
         "conntrack": {"maxPerCore": 0, "min": 0, "tcpEstablishedTimeout": "0s", "tcpCloseWaitTimeout": "0s"},
         "healthzBindAddress": "0.0.0.0:10256",

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use super::layout::{Layout, SERVICE_KUBERNETES};
+use super::layout::Layout;
 use crate::shell::{command, run};
 
 const DAYS: &str = "30";
@@ -15,9 +15,11 @@ pub fn create(layout: &Layout) -> Result<()> {
     openssl(layout, "genpkey -algorithm EC -pkeyopt ec_paramgen_curve:prime256v1 -out sa.key", &[])?;
     openssl(layout, "pkey -in sa.key -pubout -out sa.pub", &[])?;
     let nodes = layout.nodes();
-    let api = nodes.first().map(|node| node.address()).unwrap_or_default();
+    let family = layout.primary();
+    let (api, service) =
+        (nodes.first().map(|node| node.address(family)).unwrap_or_default(), family.kubernetes_service());
     let names = format!(
-        "IP:{api},IP:{SERVICE_KUBERNETES},IP:127.0.0.1,DNS:kubernetes,DNS:kubernetes.default,\
+        "IP:{api},IP:{service},IP:127.0.0.1,DNS:kubernetes,DNS:kubernetes.default,\
          DNS:kubernetes.default.svc,DNS:kubernetes.default.svc.cluster.local"
     );
     certificate(layout, "apiserver", "/CN=kube-apiserver", &names)?;
@@ -30,7 +32,7 @@ pub fn create(layout: &Layout) -> Result<()> {
     ];
     for node in &nodes {
         let subject = format!("/O=system:nodes/CN=system:node:{}", node.name());
-        users.push((node.name(), subject, format!("DNS:{},IP:{}", node.name(), node.address())));
+        users.push((node.name(), subject, format!("DNS:{},IP:{}", node.name(), node.address(family))));
     }
     for (user, subject, names) in users {
         certificate(layout, &user, &subject, &names)?;
@@ -59,6 +61,7 @@ fn openssl(layout: &Layout, words: &str, more: &[&str]) -> Result<()> {
 }
 
 fn kubeconfig(layout: &Layout, api: &str, user: &str) -> String {
+    let api = if api.contains(':') { format!("[{api}]") } else { api.to_owned() };
     let pki = layout.pki("");
     let pki = pki.display().to_string();
     let pki = pki.trim_end_matches('/');

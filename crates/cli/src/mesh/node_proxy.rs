@@ -105,12 +105,13 @@ fn run(parsed: &Parsed) -> Outcome {
         });
     }
     let node = parsed.text("node").ok_or_else(|| Failure::new("name the Kubernetes node with -node"))?.to_owned();
-    let (client, metrics_address) = (agent(parsed)?, parsed.text("metrics-addr").map(str::to_owned));
+    let (client, metrics_address) = (agent(parsed)?, parsed.text("metrics-addr").map(str::parse).transpose());
+    let metrics_address = metrics_address.map_err(|_| Failure::new("-metrics-addr needs an IP address and a port"))?;
     let login = login(parsed, &client)?;
     start(parsed, async move |stop| {
         let (metrics, ready) = (Arc::default(), Arc::new(Notify::new()));
         if let Some(address) = metrics_address {
-            let socket = TcpListener::bind(&address).await;
+            let socket = TcpListener::bind(&model::listen_candidates(address)[..]).await;
             let socket = socket.map_err(|error| format!("cannot listen on {address}: {error}"))?;
             let (metrics, ready, stop) = (Arc::clone(&metrics), Arc::clone(&ready), stop.clone());
             // Kubernetes stops the previous proxy as soon as this one responds.
@@ -147,7 +148,7 @@ fn plaintext(parsed: &Parsed) -> Result<Option<Plaintext>, Failure> {
         return if is_refused { Err(Failure::new("-refuse-plaintext also needs -node-address")) } else { Ok(None) };
     };
     let node = address.parse();
-    let node = node.map_err(|_| Failure::new(format!("-node-address: {address:?} is not an IPv4 address")))?;
+    let node = node.map_err(|_| Failure::new(format!("-node-address: {address:?} is not an IP address")))?;
     Ok(Some(Plaintext { node, is_refused, node_network: parsed.text("node-network").map(PathBuf::from) }))
 }
 

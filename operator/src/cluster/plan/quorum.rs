@@ -73,9 +73,7 @@ fn recover(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
 pub fn recovery(inputs: &PlanInputs<'_>) -> Option<RaftRecovery> {
     let id = inputs.desired.request.as_ref()?.id.clone();
     let peer = |pod: &ServerPod| {
-        let address = pod.address.as_ref()?;
-        let host = if address.contains(':') { format!("[{address}]") } else { address.clone() };
-        Some(format!("{}@{host}:{PORT_RPC}", pod.id.as_ref()?))
+        Some(format!("{}@{}", pod.id.as_ref()?, model::host_and_port(pod.address.as_ref()?, PORT_RPC)))
     };
     let peers = survivors(inputs.observed, &inputs.memory.voters).into_iter().filter_map(peer).collect();
     Some(RaftRecovery { id, peers })

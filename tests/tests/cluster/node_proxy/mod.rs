@@ -111,7 +111,7 @@ fn listen(pod: &Pod, port: u16) -> TcpListener {
     pod.inside(|| TcpListener::bind(("::", port)).expect("a free port"))
 }
 
-/// Tells a caller how the program in the pod sees its connection.
+/// Reports to a caller how the program in the pod sees its connection.
 fn greet(network: &str, mut stream: &TcpStream) -> std::io::Result<()> {
     let caller = stream.peer_addr()?;
     let is_proxied = has_socket(network, caller.port(), stream.local_addr()?.port());
