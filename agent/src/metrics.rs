@@ -33,10 +33,11 @@ pub(crate) fn start(config: &Config, tasks: &Tasks, tls: &Arc<AgentTls>) {
     let registry = telemetry::start(naming, settings.prometheus_retention_time);
     let runtime = tokio::runtime::Handle::current();
     telemetry::collect(move |gauges| {
+        // Sinks collect on their own threads.
+        let _entered = runtime.enter();
         telemetry::collect_process(gauges);
         let labels = vec![("version", model::version::CONSUL_API_VERSION.to_owned()), ("pre_release", String::new())];
         gauges.push(Gauge { labels, ..Gauge::new("version", 1.0) });
-        gauges.push(Gauge::new("runtime.num_goroutines", runtime.metrics().num_alive_tasks() as f64));
     });
     collect_certificates(tls.clone());
     for sink in sinks {

@@ -84,7 +84,6 @@ impl Rates {
         if self.0.load().to_servers.as_ref().is_none_or(|bucket| bucket.take(Instant::now())) {
             return Ok(());
         }
-        telemetry::count("client.rpc.exceeded", &[]);
         Err(RequestError::new(ErrorKind::Busy, "RPC rate limit exceeded"))
     }
 

@@ -70,10 +70,10 @@ impl From<SharedClusterRef> for ClusterRef {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SecretKey {
-    /// Name of the Secret.
+    /// Name of the object.
     #[schemars(length(min = 1))]
     pub name: String,
-    /// Key in it.
+    /// Key of the entry.
     #[schemars(length(min = 1))]
     pub key: String,
 }

@@ -14,7 +14,7 @@ pub struct SyncOptions {
     /// Takes over what Consul has under this name already, although it is different. Without it, such an object is
     /// left alone and the condition Ready says so.
     pub take_over: bool,
-    /// Seconds between two looks whether somebody changed it in Consul.
+    /// Interval in seconds at which changes made directly in Consul are reverted.
     #[schemars(range(min = 1, max = 86400))]
     pub repair_seconds: u32,
 }

@@ -72,8 +72,6 @@ pub enum AuthMethodType {
     Jwt,
     /// Logins in a browser.
     Oidc,
-    /// Identities of AWS.
-    AwsIam,
 }
 
 impl AuthMethodType {
@@ -85,7 +83,7 @@ impl AuthMethodType {
         match self {
             Self::Kubernetes => Some(Self::CREDENTIALS[0]),
             Self::Oidc => Some(Self::CREDENTIALS[1]),
-            Self::Jwt | Self::AwsIam => None,
+            Self::Jwt => None,
         }
     }
 }

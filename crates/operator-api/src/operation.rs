@@ -17,7 +17,7 @@ use crate::{ClusterRef, Condition, rules};
     derive = "PartialEq",
     category = "consul",
     cel,
-    doc = "A dangerous action, done once.",
+    doc = "Disruptive operation that runs once.",
     printcolumn = r#"{"name": "Action", "type": "string", "jsonPath": ".spec.action"}"#,
     printcolumn = r#"{"name": "Target", "type": "string", "jsonPath": ".spec.target"}"#,
     printcolumn = r#"{"name": "Phase", "type": "string", "jsonPath": ".status.phase"}"#,

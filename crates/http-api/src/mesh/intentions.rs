@@ -200,8 +200,8 @@ pub async fn matching(call: &mut Call<'_>) -> Answer {
     for name in &names {
         split_name(name)?;
     }
-    let (_, reply) = send_request(call, MeshQuery::IntentionMatch { side, names }).await?;
-    reply.ok_or_else(|| Failure::internal("the server has no list of intentions"))
+    let (meta, reply) = send_request(call, MeshQuery::IntentionMatch { side, names }).await?;
+    Ok(reply.ok_or_else(|| Failure::internal("the server has no list of intentions"))?.with_read(&meta))
 }
 
 /// Returns whether an intention allows a connection between two services.
