@@ -285,8 +285,8 @@ fn watch_name(tasks: &Tasks, lan: &Pool) {
                          agent a unique node_name"
                     ),
                     Ok(PoolEvent::Cloned { original }) => anyhow::bail!(
-                        "the running agent at {original} has the same node name {name:?} and the same node ID, so this \
-                         one is a clone; give it another node_name and an empty data directory"
+                        "the running agent at {original} has the same node ID, so this one is a clone; give it its own \
+                         node_name and an empty data directory"
                     ),
                     Err(tokio::sync::broadcast::error::RecvError::Closed) => return Ok(()),
                     Ok(_) | Err(_) => {}

@@ -18,7 +18,7 @@ use rand::{Rng as _, SeedableRng as _};
 use rpc::calls::Handler as _;
 use rpc::connection::CallError;
 use rpc::pool::Target;
-use server_runtime::server::RpcHandler;
+use server_runtime::RpcHandler;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;

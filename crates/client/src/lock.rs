@@ -164,10 +164,14 @@ impl Contender {
     async fn renew(&self) {
         let mut renewed = Instant::now();
         let mut pause = SESSION_TTL / 2;
-        while renewed.elapsed() < SESSION_TTL {
-            sleep(pause).await;
-            let asked = Instant::now();
-            match self.client.session_renew(&self.session, &self.options.datacenter).await {
+        loop {
+            let renewal = async {
+                sleep(pause).await;
+                (Instant::now(), self.client.session_renew(&self.session, &self.options.datacenter).await)
+            };
+            // The session may expire while a renewal gets no response.
+            let Ok((asked, response)) = tokio::time::timeout(SESSION_TTL.saturating_sub(renewed.elapsed()), renewal).await else { return };
+            match response {
                 Ok(Some(_)) => (renewed, pause) = (asked, SESSION_TTL / 2),
                 Ok(None) => return,
                 Err(_) => pause = RENEW_RETRY,

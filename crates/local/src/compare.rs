@@ -268,6 +268,11 @@ impl Registry {
     }
 }
 
+/// Returns the write that registers the node alone.
+pub fn node_registration(node: &Node) -> Write {
+    Write::Register(Box::new(Registration { skip_node_update: false, ..registration_of(node) }))
+}
+
 fn registration_of(node: &Node) -> Registration {
     Registration {
         id: node.id.clone(),

@@ -79,6 +79,13 @@ fn log_failure(failures: u32, full: bool, error: &RequestError, wait: Duration) 
 async fn sync_full(local: &LocalAgent, call: &ServerCall) -> Result<(), RequestError> {
     // Only this agent writes the records of its node, so the response is still valid when it arrives.
     let dump = fetch_dump(local, call).await?;
+    let own = local.node();
+    let stored_id = dump.as_ref().map(|(stored, _)| &stored.node.id);
+    if stored_id.is_some_and(|id| !id.is_empty() && !id.eq_ignore_ascii_case(&own.id)) {
+        // The records are those of another agent with this name. The servers only give the name away if that one has failed.
+        let action = Action::Write(super::compare::node_registration(&own));
+        call(Request { datacenter: String::new(), token: local.agent_token(), action }).await?;
+    }
     local.with_registry_mut(|registry| {
         let found = super::compare::compare(registry, &local.node(), &dump);
         tracing::debug!(target: "agent::anti_entropy", node_known = dump.is_some(), ?found, "compared");

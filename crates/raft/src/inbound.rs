@@ -1,7 +1,8 @@
 //! Handler for Raft requests from other servers.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use openraft::Raft;
@@ -15,6 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
+use super::cluster_id::{ClusterId, OtherCluster, OwnCluster};
 use super::codec::get_append;
 use super::log_store::LogStore;
 use super::network::SnapshotPiece;
@@ -46,6 +48,30 @@ impl LastContact {
     }
 }
 
+/// Number of log entries that a server which started empty must apply before its state is that of the cluster.
+#[derive(Debug)]
+pub(super) struct CatchUp(AtomicU64);
+
+impl CatchUp {
+    /// Lowers the number to that of the entries which a leader has committed.
+    pub fn lower_to(&self, entries: u64) {
+        self.0.fetch_min(entries, Ordering::Relaxed);
+    }
+
+    /// Returns whether entries are missing. `applied` returns the number of applied ones.
+    pub fn is_behind(&self, applied: impl FnOnce() -> u64) -> bool {
+        let needed = self.0.load(Ordering::Relaxed);
+        let is_behind = needed > 0 && applied() < needed;
+        if needed > 0 && !is_behind {
+            self.lower_to(0);
+        }
+        is_behind
+    }
+}
+
+/// Minimum time between two errors in the log about another cluster.
+const OTHER_CLUSTER_PAUSE: Duration = Duration::from_secs(30);
+
 /// Response of a server that cannot store anything.
 const DISK_FULL: &str = "the disk of this server is full";
 
@@ -62,6 +88,10 @@ pub struct Inbound {
     rejoin: Rejoin,
     log: LogStore,
     survey: Arc<Survey>,
+    pub(super) cluster: OwnCluster,
+    /// Time of the last error in the log about another cluster.
+    other_cluster_logged: Arc<LastContact>,
+    pub(super) catch_up: Arc<CatchUp>,
     /// Vote of the latest leader whose request was refused because the disk is full.
     unstored: watch::Sender<Option<Vote>>,
 }
@@ -74,7 +104,9 @@ impl Inbound {
         rejoin: Rejoin,
         log: LogStore,
         survey: Arc<Survey>,
+        cluster: OwnCluster,
     ) -> Self {
+        let catch_up = Arc::new(CatchUp(AtomicU64::new(if cluster.get().is_some() { 0 } else { u64::MAX })));
         Self {
             raft,
             snapshots,
@@ -83,6 +115,9 @@ impl Inbound {
             rejoin,
             log,
             survey,
+            cluster,
+            other_cluster_logged: Arc::default(),
+            catch_up,
             unstored: watch::Sender::new(None),
         }
     }
@@ -94,7 +129,14 @@ impl Inbound {
     }
 
     /// Handles a request. The argument and the response are encoded.
-    pub async fn handle(&self, method: Method, payload: Bytes) -> Bytes {
+    pub async fn handle(&self, method: Method, mut payload: Bytes) -> Bytes {
+        if let Err(error) = self.check_cluster(method, ClusterId::detach(&mut payload)) {
+            if self.other_cluster_logged.at().is_none_or(|at| at.elapsed() >= OTHER_CLUSTER_PAUSE) {
+                self.other_cluster_logged.note();
+                tracing::error!(target: "agent::server", "{error}");
+            }
+            return refuse(&error);
+        }
         match method {
             Method::Vote | Method::PreVote | Method::TransferLeader | Method::SnapshotPiece if self.log.is_full() => {
                 refuse(&DISK_FULL)
@@ -135,6 +177,16 @@ impl Inbound {
         }
     }
 
+    /// Checks the cluster of a request. A server without one joins that of the first leader that sends it data.
+    fn check_cluster(&self, method: Method, sender: ClusterId) -> Result<(), OtherCluster> {
+        match method {
+            Method::Append | Method::SnapshotPiece => self.cluster.join(sender),
+            // It changes nothing.
+            Method::Status => Ok(()),
+            _ => self.cluster.check(sender),
+        }
+    }
+
     async fn append(&self, payload: Bytes) -> Bytes {
         let request = match get_append(payload) {
             Ok(request) => request,
@@ -154,10 +206,14 @@ impl Inbound {
         // The previous entry of a heartbeat is one that this server has acknowledged, so it is durable as well.
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         let completes = self.rejoin.is_completed_by(&request.vote, last, request.leader_commit);
+        let committed = request.leader_commit;
         let response = self.raft.append_entries(request).await;
         (if is_heartbeat { &metrics::HEARTBEAT } else { &metrics::APPENDED }).since(started);
         if matches!(&response, Ok(response) if !matches!(response, AppendEntriesResponse::HigherVote(_))) {
             self.last_contact.note();
+        }
+        if let (Some(committed), Ok(AppendEntriesResponse::Success)) = (committed, &response) {
+            self.catch_up.lower_to(committed.index + 1);
         }
         if completes && matches!(response, Ok(AppendEntriesResponse::Success)) {
             let rejoin = self.rejoin.clone();

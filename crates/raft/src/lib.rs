@@ -8,6 +8,7 @@
 //! writer; 27 k (47 k), 1.6 ms with 64 writers; 26 k (40 k), 6.8 ms with 256 writers.
 
 mod blocking;
+mod cluster_id;
 pub mod codec;
 pub mod compaction;
 mod elections;

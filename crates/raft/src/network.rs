@@ -24,6 +24,7 @@ use rpc::pool::{ConnectionPool, Target};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::cluster_id::OwnCluster;
 use super::codec::put_append;
 use super::snapshot::SnapshotData;
 use super::state_machine::Snapshot;
@@ -67,13 +68,13 @@ pub struct SnapshotPiece {
 pub struct Network {
     pool: ConnectionPool,
     directory: Directory,
+    cluster: OwnCluster,
 }
 
 impl Network {
     /// Creates a network that uses the connections of a pool and the addresses from a directory.
-    #[must_use]
-    pub fn new(pool: ConnectionPool, directory: Directory) -> Self {
-        Self { pool, directory }
+    pub(crate) fn new(pool: ConnectionPool, directory: Directory, cluster: OwnCluster) -> Self {
+        Self { pool, directory, cluster }
     }
 
     fn client(&self, target: PeerId, peer: &Peer, connection_kind: ConnectionKind) -> Client {
@@ -114,6 +115,7 @@ impl Client {
         payload: Bytes,
         limit: Duration,
     ) -> RpcResult<T> {
+        let payload = self.network.cluster.wait().await.attach(payload);
         let address = self.network.directory.address(&self.target.to_server_id()).unwrap_or(self.configured);
         let target = Target { address, server: Some(self.target.0), connection_kind };
         let response =

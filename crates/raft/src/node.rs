@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use model::{NodeName, ServerId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, InitializeError, LinearizableReadError, RaftError};
-use openraft::{ChangeMembers, Raft, RaftMetrics, ReadPolicy, ServerState};
+use openraft::{ChangeMembers, LogIdOptionExt as _, Raft, RaftMetrics, ReadPolicy, ServerState};
 use rpc::directory::Directory;
 use rpc::limits;
 use rpc::pool::ConnectionPool;
@@ -21,8 +21,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use uuid::Uuid;
 
+use super::cluster_id::{ClusterId, OwnCluster};
 use super::health::HealthHistory;
-use super::inbound::{Inbound, LastContact};
+use super::inbound::{CatchUp, Inbound, LastContact};
 use super::leadership::{LeaderState, Leadership};
 use super::lease::Lease;
 use super::lock::DataDirLock;
@@ -87,8 +88,8 @@ pub struct NewServer {
 }
 
 impl NewServer {
-    fn entry(&self) -> (PeerId, Peer) {
-        (PeerId(self.id), Peer { name: self.name.to_string(), address: self.address })
+    fn entry(&self, cluster: ClusterId) -> (PeerId, Peer) {
+        (PeerId(self.id), Peer { name: self.name.to_string(), address: self.address, cluster })
     }
 }
 
@@ -138,14 +139,19 @@ impl RaftNode {
             let reader = store.reader();
             let survey = Survey::new(settings.level, pool.clone());
             let machine = StateMachine::new(store, snapshots.clone(), survey.clone());
-            let network = Network::new(pool, directory.clone());
+            let cluster = OwnCluster::default();
+            let network = Network::new(pool, directory.clone(), cluster.clone());
             let id = PeerId(settings.id);
             let raft = Raft::new(id, Arc::new(config), network, log.clone(), machine)
                 .await
                 .map_err(|error| StartError::Raft(error.to_string()))?;
+            let stored = raft.with_raft_state(|state| ClusterId::of(state.membership_state.effective().membership()));
+            if let Some(id) = stored.await.map_err(|error| StartError::Raft(error.to_string()))? {
+                cluster.join(id).map_err(|error| StartError::Raft(error.to_string()))?;
+            }
             let last_contact = Arc::new(LastContact::default());
             let (contact, surveyed) = (last_contact.clone(), survey.clone());
-            let inbound = Inbound::new(raft.clone(), snapshots.clone(), contact, rejoin.clone(), log.clone(), surveyed);
+            let inbound = Inbound::new(raft.clone(), snapshots.clone(), contact, rejoin.clone(), log.clone(), surveyed, cluster);
             let (timeouts, contact) = (Timeouts::new(settings.multiplier), last_contact.clone());
             tokio::spawn(super::elections::run(raft.clone(), timeouts, contact, rejoin.clone(), log.clone()));
             let (sender, leadership) = Leadership::channel();
@@ -156,6 +162,7 @@ impl RaftNode {
                 sender,
                 removals.clone(),
                 inbound.unstored_vote(),
+                inbound.catch_up.clone(),
             ));
             let node = Self {
                 compaction: super::compaction::start(raft.clone(), &settings),
@@ -231,6 +238,14 @@ impl RaftNode {
         self.rejoin.is_active()
     }
 
+    /// Returns whether this server started without data and has not received that of a cluster yet. It must not answer
+    /// from its state, where everything would seem to be deleted.
+    #[must_use]
+    pub fn lacks_state(&self) -> bool {
+        let applied = || self.raft.metrics().borrow_watched().last_applied.next_index();
+        self.is_rejoining() || self.inbound.catch_up.is_behind(applied)
+    }
+
     /// Returns whether this server is waiting for room on its disk.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
@@ -273,16 +288,17 @@ impl RaftNode {
         Ok(self.raft.is_initialized().await.map_err(|error| failed(&error))? || self.is_rejoining())
     }
 
-    /// Bootstraps a cluster with these servers. All of them may do this at the same time, provided they use the same
-    /// list. If this server already belongs to a cluster, nothing happens.
+    /// Bootstraps a cluster with these servers. Only one of them may do this, because it chooses the ID of the
+    /// cluster. If this server already belongs to a cluster, nothing happens.
     ///
     /// # Errors
     /// Returns an error if this server is not in the list or Raft has stopped.
     pub async fn bootstrap(&self, servers: &[NewServer]) -> Result<(), RequestError> {
-        if self.is_rejoining() {
+        let cluster = ClusterId::random();
+        if self.is_rejoining() || self.inbound.cluster.join(cluster).is_err() {
             return Ok(());
         }
-        let members: BTreeMap<PeerId, Peer> = servers.iter().map(NewServer::entry).collect();
+        let members: BTreeMap<PeerId, Peer> = servers.iter().map(|server| server.entry(cluster)).collect();
         match self.raft.initialize(members).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => Err(failed(&error)),
@@ -424,12 +440,18 @@ impl RaftNode {
         state.await.map_err(|error| ProposeError::Failed(failed(&error)))
     }
 
+    /// Returns a server as a member of this cluster.
+    fn entry_of(&self, server: &NewServer) -> (PeerId, Peer) {
+        // A server without a cluster is no leader, and its changes are refused.
+        server.entry(self.inbound.cluster.get().unwrap_or_default())
+    }
+
     /// Adds a server as a learner, which receives the log but does not vote.
     ///
     /// # Errors
     /// See [`ProposeError`].
     pub async fn add_learner(&self, server: &NewServer) -> Result<(), ProposeError> {
-        self.change(ChangeMembers::AddNodes(BTreeMap::from([server.entry()]))).await
+        self.change(ChangeMembers::AddNodes(BTreeMap::from([self.entry_of(server)]))).await
     }
 
     /// Promotes a learner to a voter.
@@ -446,7 +468,7 @@ impl RaftNode {
     /// See [`ProposeError`].
     pub async fn add_voter(&self, server: &NewServer) -> Result<(), ProposeError> {
         self.add_learner(server).await?;
-        let (id, peer) = server.entry();
+        let (id, peer) = self.entry_of(server);
         // Adding the learner again changes nothing, but waits until it has caught up.
         match timeout(CHANGE_TIMEOUT, self.raft.add_learner(id, peer, true)).await {
             Ok(Ok(_)) => self.promote(server.id).await,
@@ -473,7 +495,7 @@ impl RaftNode {
     /// # Errors
     /// See [`ProposeError`].
     pub async fn set_member(&self, server: &NewServer) -> Result<(), ProposeError> {
-        self.change(ChangeMembers::SetNodes(BTreeMap::from([server.entry()]))).await
+        self.change(ChangeMembers::SetNodes(BTreeMap::from([self.entry_of(server)]))).await
     }
 
     /// Removes a server from the configuration, voter or not. A leader that should remove itself transfers its
@@ -539,7 +561,16 @@ impl RaftNode {
             }
             let taken = leadership.wait_for(|state| !state.is_local && state.leader.is_some());
             match timeout_at(give_up.min(Instant::now() + self.settings.election_time() / 2), taken).await {
-                Ok(Ok(())) => return Ok(()),
+                Ok(Ok(())) => {
+                    let leader = leadership.current().leader.map(|(id, _)| id);
+                    return match leader.filter(|leader| to.is_some() && *leader != target.to_server_id()) {
+                        Some(other) => {
+                            let text = format!("server {target} did not take over leadership; {other} is the leader now");
+                            Err(ProposeError::Failed(failed(&text)))
+                        }
+                        None => Ok(()),
+                    };
+                }
                 Err(_) if Instant::now() < give_up => {}
                 Ok(Err(_)) | Err(_) => {
                     let text = format!("timed out waiting for server {target} to take over leadership");
@@ -600,6 +631,7 @@ async fn follow_leadership(
     leadership: watch::Sender<LeaderState>,
     removals: Removals,
     mut unstored: watch::Receiver<Option<Vote>>,
+    catch_up: Arc<CatchUp>,
 ) {
     let mut metrics = raft.server_metrics();
     let mut moves = directory.changes();
@@ -621,6 +653,9 @@ async fn follow_leadership(
             Some((server, address))
         });
         let is_local = now.state == ServerState::Leader && current_leader == Some(now.id);
+        if is_local {
+            catch_up.lower_to(0);
+        }
         let state = LeaderState { leader, is_local, term: newer.unwrap_or(now.vote).leader_id.term };
         leadership.send_if_modified(|old| {
             let is_new = *old != state;

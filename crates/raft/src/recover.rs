@@ -16,6 +16,7 @@ use serde::Deserialize;
 use state::Store;
 use uuid::Uuid;
 
+use super::cluster_id::ClusterId;
 use super::blocking;
 use super::log_store::LogStore;
 use super::snapshot::SnapshotStore;
@@ -106,7 +107,7 @@ fn membership(own: Uuid, peers: &[RecoveryPeer]) -> Result<Membership, RecoverEr
         let Ok(id) = Uuid::parse_str(&peer.id) else {
             return refuse(format!("the id {:?} of the new configuration is not a UUID", peer.id));
         };
-        if nodes.insert(PeerId(id), Peer { name: String::new(), address: peer.address }).is_some() {
+        if nodes.insert(PeerId(id), Peer { name: String::new(), address: peer.address, ..Peer::default() }).is_some() {
             return refuse(format!("found duplicate ID in configuration: {id}"));
         }
         if peers.iter().filter(|other| other.address == peer.address).count() > 1 {
@@ -198,6 +199,7 @@ async fn recover_log(
     let Some(last) = last else {
         return Err(RecoverError::Peers("refused to recover cluster with no initial state".to_owned()));
     };
+    let membership = with_cluster_id(&membership, before.membership())?;
     let voters: BTreeSet<PeerId> = before.voter_ids().collect();
     let before = before.nodes().map(|(id, peer)| (id.to_string(), peer.address, voters.contains(id))).collect();
     let built = Built {
@@ -214,6 +216,16 @@ async fn recover_log(
         log.purge(last).await?;
     }
     Ok(built)
+}
+
+/// Returns a recovered configuration with the ID of its cluster. If it omits voters, the cluster is a new one: they may
+/// return with committed entries that the recovered log lacks.
+fn with_cluster_id(recovered: &Membership, before: &Membership) -> Result<Membership, RecoverError> {
+    let earlier = ClusterId::of(before).unwrap_or_default();
+    let is_complete = before.voter_ids().all(|voter| recovered.get_node(&voter).is_some());
+    let cluster = if is_complete { earlier } else { earlier.continued_by(recovered.nodes().map(|(id, _)| *id)) };
+    let nodes: BTreeMap<_, _> = recovered.nodes().map(|(id, peer)| (*id, Peer { cluster, ..peer.clone() })).collect();
+    Membership::new(recovered.get_joint_config().clone(), nodes).map_err(|error| RecoverError::Peers(error.to_string()))
 }
 
 /// Applies a command of the log, unless a newer version has written it.

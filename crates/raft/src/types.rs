@@ -9,6 +9,8 @@ use openraft::impls::leader_id_std;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::cluster_id::ClusterId;
+
 openraft::declare_raft_types!(
     /// openraft configuration: opaque commands, servers identified by UUID, one leader per term.
     pub TypeConfig:
@@ -67,11 +69,13 @@ pub struct Peer {
     pub name: String,
     /// RPC address when the configuration was written. See `rpc::directory` for the current one.
     pub address: SocketAddr,
+    /// Cluster of the server, which is the same for all members.
+    pub cluster: ClusterId,
 }
 
 impl Default for Peer {
     fn default() -> Self {
-        Self { name: String::new(), address: SocketAddr::from(([0, 0, 0, 0], 0)) }
+        Self { name: String::new(), address: SocketAddr::from(([0, 0, 0, 0], 0)), cluster: ClusterId::default() }
     }
 }
 

@@ -114,6 +114,9 @@ pub const ACROSS_RETRY: Duration = Duration::from_millis(100);
 /// Timeout for responses to non-blocking requests.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Time for which a server still waits for the response to a forwarded write after another server has become the leader.
+pub const FORMER_LEADER_WAIT: Duration = Duration::from_secs(3);
+
 /// Interval at which the leader asks all servers for their feature levels and digests.
 pub const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 

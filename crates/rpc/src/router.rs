@@ -110,7 +110,7 @@ impl Router {
         let may_repeat = message::is_read(&request);
         let limit = message::time_limit(&request);
         let payload = message::encode_request(&request);
-        let give_up = Instant::now() + self.hold;
+        let mut give_up = None;
         let mut failed = Vec::new();
         loop {
             let Some(server) = self.choose(&failed) else {
@@ -126,7 +126,14 @@ impl Router {
                 server: Uuid::parse_str(&server.id).ok(),
                 connection_kind: ConnectionKind::Requests,
             };
-            let error = match self.pool.call(target, Method::Request as u8, payload.clone(), limit).await {
+            let reply = tokio::select! {
+                biased;
+                reply = self.pool.call(target, Method::Request as u8, payload.clone(), limit) => reply,
+                () = self.failure_of(&server.id) => Err(CallError::Lost(format!("the server {} has failed", server.name))),
+            };
+            // Counted from the first failure, because a blocking query may have waited for minutes.
+            let give_up = *give_up.get_or_insert_with(|| Instant::now() + self.hold);
+            let error = match reply {
                 Ok(payload) => match message::decode_response(&payload) {
                     Err(error) if may_repeat && error.kind == ErrorKind::Unknown && Instant::now() < give_up => {
                         sleep(limits::HOLD_RETRY).await;
@@ -143,6 +150,19 @@ impl Router {
             }
             failed.push(server.id);
         }
+    }
+
+    /// Waits until gossip reports that a server has failed while another one is alive. A stalled server never responds.
+    async fn failure_of(&self, id: &ServerId) {
+        let mut changes = self.directory.changes();
+        while changes.changed().await.is_ok() {
+            let servers = self.directory.servers();
+            let has_failed = servers.iter().any(|it| it.id == *id && it.status == MemberStatus::Failed);
+            if has_failed && servers.iter().any(|it| it.status == MemberStatus::Alive) {
+                return;
+            }
+        }
+        std::future::pending().await
     }
 
     /// Returns a server for requests that a client must send to a specific server.

@@ -16,7 +16,8 @@ use rpc::directory::Directory;
 use rpc::listener::{Admission, Listener};
 use rpc::pool::ConnectionPool;
 use server::request::{Action, KvChange, KvVerb, Request, Write};
-use server_runtime::server::{RpcHandler, Server};
+use server_runtime::RpcHandler;
+use server_runtime::server::Server;
 use tokio::net::TcpListener;
 use uuid::Uuid;
 

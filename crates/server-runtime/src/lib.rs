@@ -19,8 +19,10 @@ mod query_failover;
 mod reads;
 pub mod replication;
 mod route_health;
+mod rpc_handler;
 pub mod server;
 pub mod sessions;
 pub mod snapshot;
 
 pub use metrics::queries_blocking;
+pub use rpc_handler::RpcHandler;

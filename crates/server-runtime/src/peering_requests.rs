@@ -1,6 +1,6 @@
 //! Peering requests on the leader: tokens, deletion, and messages of clusters that dial this one.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use backend::tokens::now;
@@ -29,17 +29,28 @@ const WRONG_SECRET: &str =
 
 /// Last contact to each cluster that dials this one, by peering ID.
 #[derive(Debug, Default)]
-pub struct PeerContacts(Mutex<HashMap<String, Instant>>);
+pub struct PeerContacts {
+    last: Mutex<HashMap<String, Instant>>,
+    /// Peerings whose end was reported to their dialers.
+    notified: tokio::sync::watch::Sender<HashSet<String>>,
+}
 
 impl PeerContacts {
     fn note(&self, id: &str) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(id.to_owned(), Instant::now());
+        self.last.lock().unwrap_or_else(PoisonError::into_inner).insert(id.to_owned(), Instant::now());
+    }
+
+    /// Waits until the dialer of a peering has been notified of its end.
+    pub async fn until_notified(&self, id: &str) {
+        // The sender is a field, so the channel is open.
+        let _ = self.notified.subscribe().wait_for(|ids| ids.contains(id)).await.map(drop);
+        self.notified.send_if_modified(|ids| ids.remove(id));
     }
 
     /// Returns the time of the last message, or `since` if it is later or there was no message.
     #[must_use]
     pub fn last(&self, id: &str, since: Instant) -> Instant {
-        let last_contact = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(id).copied();
+        let last_contact = self.last.lock().unwrap_or_else(PoisonError::into_inner).get(id).copied();
         last_contact.map_or(since, |last_contact| last_contact.max(since))
     }
 }
@@ -127,13 +138,25 @@ impl Server {
         &self.peer_contacts
     }
 
+    /// Returns a peering, or the response for a peer that cannot use it.
+    fn usable_peering(&self, view: &View, id: &str) -> Result<Arc<Peering>, PeerReply> {
+        let known = view.peering_by_id(id).ok_or(PeerReply::Unknown)?;
+        if !known.state.is_over() {
+            return Ok(Arc::clone(known));
+        }
+        self.peer_contacts.notified.send_modify(|ids| drop(ids.insert(known.id.clone())));
+        Err(PeerReply::Terminated)
+    }
+
     /// Authenticates a message. Returns its peering as stored before, or an error response.
     async fn admit_peer(&self, call: &PeerCall) -> Result<Result<Arc<Peering>, PeerReply>, ProposeError> {
         for _ in 0..TRIES {
             let (known, command) = {
                 let view = self.raft.reader().load();
-                let known = view.peering_by_id(&call.peering).filter(|known| !known.state.is_over());
-                let Some(known) = known.cloned() else { return Ok(Err(PeerReply::Terminated)) };
+                let known = match self.usable_peering(&view, &call.peering) {
+                    Ok(known) => known,
+                    Err(reply) => return Ok(Err(reply)),
+                };
                 match peering::admit(&known, call) {
                     Admission::Admitted => return Ok(Ok(known)),
                     Admission::Changed(changed) => (known, peering::put(&view, *changed)),
@@ -179,8 +202,8 @@ impl Server {
         loop {
             let (exports, watches) = {
                 let view = self.raft.reader().load();
-                if view.peering_by_id(&peering.id).is_none_or(|current| current.state.is_over()) {
-                    return PeerReply::Terminated;
+                if let Err(reply) = self.usable_peering(&view, &peering.id) {
+                    return reply;
                 }
                 // The watches must be created before the state is read, so that no change is missed.
                 let watches = peering::watches(&view, &peering.name);
@@ -244,7 +267,7 @@ async fn confirm(peering: &Peering) -> Result<(), RequestError> {
     let used = || (ErrorKind::Denied, "the token was already used or replaced: generate a new one".to_owned());
     let (kind, cause) = match timeout(limits::CONFIRM_TIMEOUT, Box::pin(ask)).await {
         Ok(Ok(PeerReply::Versions(_))) => return Ok(()),
-        Ok(Ok(PeerReply::Terminated)) => used(),
+        Ok(Ok(PeerReply::Terminated | PeerReply::Unknown)) => used(),
         Ok(Ok(PeerReply::Failed(cause))) if cause == WRONG_SECRET => used(),
         Ok(Ok(PeerReply::Failed(cause)) | Err(cause)) => (ErrorKind::Failed, format!("{cause}; try again")),
         Ok(Ok(_)) | Err(_) => (ErrorKind::Failed, "no valid response from the other cluster; try again".to_owned()),

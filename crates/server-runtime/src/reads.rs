@@ -47,10 +47,10 @@ impl Server {
         Some(self.read_now(&request.token, options, query.clone(), options.consistency))
     }
 
-    /// Returns whether the last contact to the leader is too old for a stale read.
+    /// Returns whether the state of this server is too old for a stale read.
     pub(super) fn is_behind(&self, options: &ReadOptions) -> bool {
         let contact = self.raft.last_contact_ms().unwrap_or(u64::MAX);
-        options.max_stale_ms.is_some_and(|max| contact > max) || self.raft.is_rejoining()
+        options.max_stale_ms.is_some_and(|max| contact > max) || self.raft.lacks_state()
     }
 
     pub(super) async fn try_read(&self, token: &Token, options: &ReadOptions, query: Query) -> Attempt {

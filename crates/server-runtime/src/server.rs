@@ -336,7 +336,7 @@ impl Server {
     }
 
     /// Like [`Server::call`]. A follower sends `encoded` to the leader instead of encoding the request again.
-    async fn call_encoded(&self, request: Request, encoded: Option<&Bytes>) -> Result<Response, RequestError> {
+    pub(super) async fn call_encoded(&self, request: Request, encoded: Option<&Bytes>) -> Result<Response, RequestError> {
         self.rates.before_answering(&request)?;
         self.route(request, encoded).await
     }
@@ -357,7 +357,7 @@ impl Server {
         if let Some(response) = self.handle_on_any_server(&request).await {
             return response;
         }
-        let give_up = Instant::now() + self.hold;
+        let mut give_up = None;
         let mut leadership = self.raft.leadership();
         let mut tries = 0;
         loop {
@@ -370,6 +370,8 @@ impl Server {
             if let Attempt::Done(response) = tried {
                 return response;
             }
+            // Counted from the first failure, because a blocking query may have waited for minutes.
+            let give_up = *give_up.get_or_insert_with(|| Instant::now() + self.hold);
             if Instant::now() >= give_up {
                 return Err(self.raft.no_leader());
             }
@@ -454,7 +456,7 @@ impl Server {
                     Some(checked.map(|()| Response::RaftConfiguration(self.raft.configuration())))
                 }
                 Cluster::Datacenters => Some(Ok(Response::Names(self.datacenters.names()))),
-                Cluster::SaveSnapshot { .. } if self.raft.is_rejoining() => None,
+                Cluster::SaveSnapshot { .. } if self.raft.lacks_state() => None,
                 Cluster::SaveSnapshot { stale: true } => {
                     let checked = self.check_cluster(&request.token, cluster);
                     Some(checked.and_then(|()| self.begin_save(Consistency::Stale)))
@@ -655,6 +657,20 @@ impl Server {
         }
     }
 
+    /// Waits until a request to a leader should be given up, because another server leads. A stalled leader never
+    /// responds. One that works still answers its pending writes.
+    async fn replacement_of(&self, leader: &ServerId, may_repeat: bool) {
+        let mut leadership = self.raft.leadership();
+        while leadership.current().leader.is_none_or(|(current, _)| current == *leader) {
+            if leadership.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+        if !may_repeat {
+            tokio::time::sleep(limits::FORMER_LEADER_WAIT).await;
+        }
+    }
+
     async fn try_at_leader(&self, leader: &ServerId, request: &Request, encoded: Option<&Bytes>) -> Attempt {
         let Some(address) = self.directory.address(leader) else { return Attempt::Retry };
         let target =
@@ -663,7 +679,11 @@ impl Server {
         let span = Span::part("rpc", Kind::Client);
         let payload =
             span.run(async { message::with_trace(encoded.cloned().unwrap_or_else(|| message::encode(request))) }).await;
-        let reply = self.pool.call(target, Method::Forwarded as u8, payload, limit).await;
+        let reply = tokio::select! {
+            biased;
+            reply = self.pool.call(target, Method::Forwarded as u8, payload, limit) => reply,
+            () = self.replacement_of(leader, may_repeat) => Err(CallError::Lost("the leader was replaced and does not respond".to_owned())),
+        };
         match span.end_with(reply) {
             Ok(reply) => match message::decode_response(&reply) {
                 Err(error) if error.kind == ErrorKind::NoLeader => Attempt::Retry,
@@ -692,91 +712,4 @@ fn parse_id(id: &str) -> Result<Uuid, RequestError> {
 
 fn failed(text: String) -> RequestError {
     RequestError::new(ErrorKind::Failed, text)
-}
-
-/// RPC handler of a server. Clones share it.
-#[derive(Clone)]
-pub struct RpcHandler(pub Arc<Server>);
-
-impl rpc::calls::Handler for RpcHandler {
-    fn has_server_at(&self, address: std::net::IpAddr) -> bool {
-        self.0.directory.has_server_at(address)
-    }
-
-    fn is_authenticated(&self, head: &[u8]) -> bool {
-        self.0.is_call_authenticated(head)
-    }
-
-    fn confirm(&self, head: &[u8]) -> impl Future<Output = rpc::calls::Verdict> + Send {
-        self.0.confirm_call(head)
-    }
-
-    fn is_for_servers(&self, method: u8) -> bool {
-        Method::from_byte(method).is_some_and(Method::is_for_servers)
-    }
-
-    fn handle(&self, connection_kind: ConnectionKind, method: u8, payload: Bytes) -> rpc::calls::Answer {
-        let server = self.0.clone();
-        let method = Method::from_byte(method);
-        Box::pin(async move {
-            match (connection_kind, method) {
-                (ConnectionKind::Requests, Some(Method::Request)) => match message::decode_request(&payload) {
-                    Ok((request, trace)) => {
-                        // A traced payload ends with the caller's span, which must not reach the leader.
-                        let encoded = trace.is_none().then_some(&payload);
-                        let span = Span::of_call(trace, "rpc");
-                        let response = span.run(server.call_encoded(request, encoded)).await;
-                        message::encode(&span.end_with(response))
-                    }
-                    Err(error) => unreadable(&error),
-                },
-                (ConnectionKind::Requests, Some(Method::Forwarded)) => match message::decode_request(&payload) {
-                    Ok((request, trace)) => {
-                        let span = Span::of_call(trace, "rpc");
-                        let response = span.run(server.call_forwarded(request)).await;
-                        message::encode(&span.end_with(response))
-                    }
-                    Err(error) => unreadable(&error),
-                },
-                (ConnectionKind::Requests, Some(method @ (Method::Across | Method::ToPrimary))) => {
-                    match message::decode_request(&payload) {
-                        Ok((request, trace)) => {
-                            let span = Span::of_call(trace, "rpc");
-                            let response = span.run(server.call_across(request, method == Method::ToPrimary)).await;
-                            message::encode(&span.end_with(response))
-                        }
-                        Err(error) => unreadable(&error),
-                    }
-                }
-                (ConnectionKind::Probes, Some(Method::Ping)) => Bytes::new(),
-                (ConnectionKind::Requests, Some(Method::Offer)) => match message::decode(&payload) {
-                    Ok(offer) => message::encode(&server.handle_offer(&offer).await),
-                    Err(error) => unreadable(&error),
-                },
-                (ConnectionKind::Requests, Some(Method::Pull)) => match message::decode(&payload) {
-                    Ok(pull) => message::encode(&server.pull(pull).await),
-                    Err(error) => unreadable(&error),
-                },
-                (ConnectionKind::Requests, Some(Method::Push)) => match message::decode(&payload) {
-                    Ok(push) => message::encode(&server.push(push).await),
-                    Err(error) => unreadable(&error),
-                },
-                (ConnectionKind::AutoConfig, Some(Method::AutoConfig)) => match message::decode(&payload) {
-                    Ok(auto_config_request) => {
-                        message::encode(&Box::pin(server.configure_client(auto_config_request)).await)
-                    }
-                    Err(error) => unreadable(&error),
-                },
-                (ConnectionKind::Entries | ConnectionKind::Heartbeats | ConnectionKind::Snapshots, Some(method)) => {
-                    server.raft().inbound().handle(method, payload).await
-                }
-                (_, _) => unreadable(&"unknown RPC method"),
-            }
-        })
-    }
-}
-
-fn unreadable(cause: &dyn std::fmt::Display) -> Bytes {
-    let error = RequestError::new(ErrorKind::BadRequest, format!("invalid request: {cause}"));
-    message::encode(&Err::<Response, RequestError>(error))
 }

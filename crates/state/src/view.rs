@@ -61,6 +61,12 @@ impl View {
         Snapshot::for_archive(self.tables.clone())
     }
 
+    /// Returns the index of the last restore of a snapshot; 0 if there was none.
+    #[must_use]
+    pub fn restore_index(&self) -> u64 {
+        self.tables.restored.index
+    }
+
     /// Returns the recorded identity of the data of a datacenter, or the default if it is unknown.
     #[must_use]
     pub fn data_id(&self, datacenter: &str) -> DataId {

@@ -146,9 +146,14 @@ fn an_agent_that_left_rejoins_only_if_configured() {
 fn a_clone_stops_and_its_original_stays() {
     let server = Agent::server(&Program::ours(), &["-node=server"]);
     let join = format!("-retry-join={}", server.address());
-    for (role, count) in [(&["-node=client"][..], 2), (&["-node=second", "-server", "-non-voting-server"], 3)] {
+    let cases = [
+        (&[][..], ["-node=client"; 2], 2),
+        (&["-server", "-non-voting-server"], ["-node=second"; 2], 3),
+        (&[], ["-node=original", "-node=renamed"], 4),
+    ];
+    for (role, [name, name_of_clone], count) in cases {
         let arguments = [role, &[join.as_str()]].concat();
-        let original = Agent::start(&Program::ours(), &arguments);
+        let original = Agent::start(&Program::ours(), &[&arguments[..], &[name]].concat());
         let peers = original.data_dir().join("serf/local.snapshot");
         eventually("its peers", TIMEOUT, || std::fs::metadata(&peers).map_err(|error| error.to_string()));
         let image = tempfile::tempdir().unwrap();
@@ -159,7 +164,7 @@ fn a_clone_stops_and_its_original_stays() {
         let data_dir = format!("-data-dir={}", image.path().display());
         // The original must answer within the timeout, also on a busy machine.
         let patient = "-hcl=gossip_lan { probe_timeout = \"20s\" probe_interval = \"40s\" }";
-        let mut clone = Agent::start(&Program::ours(), &[&arguments[..], &[&data_dir, patient]].concat());
+        let mut clone = Agent::start(&Program::ours(), &[&arguments[..], &[name_of_clone, &data_dir, patient]].concat());
         let ended = clone.wait_until_ended();
         assert!(!ended.status.success() && ended.log.contains("this one is a clone"), "{}", ended.log);
         let known = server.get_json("/v1/agent/members");

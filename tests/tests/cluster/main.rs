@@ -20,6 +20,7 @@ mod locks;
 mod mass_failure;
 mod mesh;
 mod mesh_gateways;
+mod mistakes;
 mod new_addresses;
 mod node_proxy;
 mod peering;

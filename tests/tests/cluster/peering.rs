@@ -264,3 +264,23 @@ fn only_the_latest_token_replaces_a_working_link() {
     export(&one, &["web"], "east");
     wait_for_rows(&other, "/v1/health/service/web?peer=west", 1);
 }
+
+#[test]
+fn a_peering_survives_the_restore_of_a_snapshot_without_it() {
+    let one = Agent::server(&Program::ours(), &["-datacenter=dc1", "-node=a", MESH]);
+    let other = Agent::server(&Program::ours(), &["-datacenter=dc2", "-node=b", MESH]);
+    let save = || one.request_with_retry("GET", "/v1/snapshot", b"").body;
+    // Both snapshots have the same CA.
+    token(&one, "unused");
+    let without = save();
+    send(&other, "POST", "/v1/peering/establish", &json!({"PeerName": "west", "PeeringToken": token(&one, "east")}));
+    register(&one, "web", "passing");
+    export(&one, &["web"], "east");
+    wait_for_rows(&other, "/v1/health/service/web?peer=west", 1);
+    let with = save();
+    for (snapshot, state) in [(without, "FAILING"), (with, "ACTIVE")] {
+        one.request_with_retry("PUT", "/v1/snapshot", &snapshot);
+        wait_for_state(&other, "west", state);
+        wait_for_rows(&other, "/v1/health/service/web?peer=west", 1);
+    }
+}

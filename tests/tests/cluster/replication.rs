@@ -213,3 +213,26 @@ fn a_rebuilt_source_deletes_nothing_until_it_is_accepted() {
     copy.output_of(&["operator", "replication", "-accept-source=dc1"]);
     until_all(404);
 }
+
+#[test]
+fn keys_are_compared_again_after_a_restore_on_either_side() {
+    let source = Agent::server(&Program::ours(), &["-datacenter=dc1"]);
+    let join = format!("-retry-join-wan={}", source.address());
+    let copied = r#"-hcl=kv_replication { source_datacenter = "dc1" prefixes = ["app/"] }"#;
+    let copy = Agent::server(&Program::ours(), &["-datacenter=dc2", &join, copied]);
+    let until_like = || {
+        let export = |agent: &Agent| agent.output_of(&["kv", "export", "app/"]);
+        eventually("the keys of the source", TIMEOUT, || if export(&copy) == export(&source) { Ok(()) } else { Err(export(&copy)) });
+    };
+    for (round, restored) in [&copy, &source].into_iter().enumerate() {
+        source.put("/v1/kv/app/changed", "before");
+        until_like();
+        let snapshot = restored.request_with_retry("GET", "/v1/snapshot", b"").body;
+        source.put("/v1/kv/app/changed", "after");
+        source.put(&format!("/v1/kv/app/added-{round}"), "1");
+        until_like();
+        restored.request_with_retry("PUT", "/v1/snapshot", &snapshot);
+        source.put(&format!("/v1/kv/app/later-{round}"), "1");
+        until_like();
+    }
+}

@@ -68,3 +68,29 @@ fn a_cluster_works_after_stalls() {
     cluster.servers[follower].put_with_retry("/v1/kv/load", "x");
     println!("measured: failover without stalls: {} ms", killed.elapsed().as_millis());
 }
+
+#[test]
+fn requests_do_not_wait_for_a_stalled_leader_that_was_replaced() {
+    let cluster = Cluster::start(&Program::ours(), 3, &[]);
+    let (leader, follower) = (&cluster.servers[cluster.leader()], &cluster.servers[cluster.follower()]);
+    follower.put_with_retry("/v1/kv/watched", "old");
+    let index = &follower.get_json("/v1/kv/watched")[0]["ModifyIndex"];
+    leader.signal(Signal::SIGSTOP);
+    std::thread::scope(|scope| {
+        let watch = scope.spawn(|| follower.request("GET", &format!("/v1/kv/watched?raw&index={index}&wait=10m"), b""));
+        let first = follower.request("PUT", "/v1/kv/watched", b"new").expect("an answer").text();
+        assert!(!first.contains("did not respond within"), "{first}");
+        follower.put_with_retry("/v1/kv/watched", "new");
+        assert_eq!(watch.join().expect("no panic").expect("an answer").text(), "new");
+    });
+}
+
+#[test]
+fn a_transfer_to_a_stalled_server_is_no_success() {
+    let cluster = Cluster::start(&Program::ours(), 3, &[]);
+    let (leader, target) = (&cluster.servers[cluster.leader()], &cluster.servers[cluster.follower()]);
+    let id = target.get_json("/v1/agent/self")["Config"]["NodeID"].as_str().expect("an ID").to_owned();
+    target.signal(Signal::SIGSTOP);
+    let response = leader.request("POST", &format!("/v1/operator/raft/transfer-leader?id={id}"), b"").expect("an answer");
+    assert_eq!(response.status, 500, "{}", response.text());
+}

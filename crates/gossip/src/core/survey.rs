@@ -31,23 +31,23 @@ impl GossipCore {
         self.connect_as(stream, to, empty.encode(), self.now + self.timing.stream_timeout, StreamPurpose::Survey(to));
     }
 
-    /// Continues a join after the survey. If the pool knows this node at another address, it has either moved or is a
+    /// Continues a join after the survey. If the pool knows the ID of this node at another address, it has either moved or is a
     /// clone, which a ping to that address decides.
     pub(super) fn on_survey(&mut self, stream: StreamId, to: SocketAddr, state: &PushPull) {
         let me = self.me();
         let is_twin = |report: &&NodeReport| {
             let has_same_id = |tags: Tags| tags.get("id").is_some() && tags.get("id") == me.tags.get("id");
-            *report.alive.node == *self.name
-                && report.alive.addr != me.addr
+            report.alive.addr != me.addr
                 && matches!(report.state, NodeState::Alive | NodeState::Suspect)
                 && Tags::read(&report.alive.meta).is_ok_and(has_same_id)
         };
-        let twin = state.nodes.iter().find(is_twin).map(|report| report.alive.addr);
-        let Some(twin) = twin.filter(|twin| !self.has_live_peers() && self.allows(twin.ip())) else {
+        let twin = state.nodes.iter().find(is_twin).map(|report| &report.alive);
+        let Some(twin) = twin.filter(|twin| !self.has_live_peers() && self.allows(twin.addr.ip())) else {
             return self.announce_to(stream, to);
         };
+        let (twin, node) = (twin.addr, twin.node.clone());
         let seq = self.rng.random();
-        let ping = Frame::Message(Message::Ping(Ping { seq, node: self.name.to_string() }));
+        let ping = Frame::Message(Message::Ping(Ping { seq, node }));
         let purpose = StreamPurpose::PingTwin { to, twin, seq };
         self.connect_as(stream, twin, ping.encode(), self.now + self.timing.probe_timeout, purpose);
     }
@@ -57,9 +57,9 @@ impl GossipCore {
         self.streams.values().any(|purpose| matches!(purpose, StreamPurpose::PingTwin { seq, .. } if *seq == ping.seq))
     }
 
-    /// Ends a join because the node at `original` has answered to this node's name.
+    /// Ends a join because the node at `original` is running.
     pub(super) fn on_original_found(&mut self, stream: StreamId, original: SocketAddr) {
-        let reason = format!("the agent at {original} has the same node name and node ID");
+        let reason = format!("the agent at {original} has the same node ID");
         self.out.push(Output::Joined { stream, result: Err(reason) });
         self.emit(PoolEvent::Cloned { original });
     }

@@ -14,8 +14,9 @@ use uuid::Uuid;
 use super::rejoin::Forgotten;
 use super::salvage::Salvage;
 use super::{ASIDE, RaftFiles, Storage};
+use crate::cluster_id::ClusterId;
 use crate::recover::{RecoverError, replay};
-use crate::types::{Command, Membership, PeerId, SnapshotMeta, StoredMembership, Vote, log_id};
+use crate::types::{Command, Membership, Peer, PeerId, SnapshotMeta, StoredMembership, Vote, log_id};
 use crate::wal::receipt::{Receipt, read_checked};
 use crate::wal::{Damage, WalError};
 
@@ -117,7 +118,8 @@ async fn rebuild(files: &RaftFiles, found: &Salvage, vote: Vote, folder: String)
     let last = log_id(vote.leader_id.term, found.last().next_index().max(store.index() + 1));
     store.advance(last.index);
     let own = vote.leader_id.voted_for;
-    let peer = found.membership().get_node(&own).cloned().unwrap_or_default();
+    // The repaired log differs from those of the other servers, so it starts a new cluster.
+    let peer = Peer { cluster: ClusterId::random(), ..found.membership().get_node(&own).cloned().unwrap_or_default() };
     let membership = Membership::new(vec![BTreeSet::from([own])], BTreeMap::from([(own, peer)]))
         .map_err(|error| RecoverError::Peers(error.to_string()))?;
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), membership) };

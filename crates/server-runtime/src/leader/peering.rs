@@ -196,6 +196,9 @@ async fn push(context: &LeaderContext, peering: &Peering, connection: &PeerConne
 fn ended(response: Result<PeerReply, String>) -> DisconnectReason {
     match response {
         Ok(PeerReply::Terminated) => DisconnectReason::Terminated,
+        Ok(PeerReply::Unknown) => DisconnectReason::Lost(
+            "the other cluster does not know this peering: restore a snapshot that has it there, or delete it here".to_owned(),
+        ),
         Ok(PeerReply::Failed(cause)) | Err(cause) => DisconnectReason::Lost(cause),
         Ok(_) => DisconnectReason::Lost("unexpected response from the other cluster".to_owned()),
     }
@@ -222,26 +225,28 @@ async fn set_state(context: &LeaderContext, id: &str, state: PeeringState) {
     }
 }
 
-/// Notifies the other cluster if this cluster dials it and it is reachable, and then removes the peering.
+/// Notifies the other cluster if it is reachable, and then removes the peering.
 async fn delete(context: &LeaderContext, peering: &Peering) {
-    if peering.is_dialer() {
-        let notice = async {
-            loop {
-                if let Ok(connection) = dial::connect(peering).await
-                    && let Ok(PeerReply::Done | PeerReply::Terminated) = connection.send(PeerMessage::Terminate).await
-                {
-                    return;
-                }
-                sleep(limits::RETRY_FIRST).await;
-            }
-        };
-        if timeout(limits::DELETION_NOTICE_TIMEOUT, notice).await.is_err() {
-            let name = &peering.name;
-            tracing::warn!(
-                target: "agent::peering", name,
-                "deleted a peering, but could not notify the other cluster; delete it there too"
-            );
+    let notice = async {
+        if !peering.is_dialer() {
+            return context.local.peer_contacts().until_notified(&peering.id).await;
         }
+        loop {
+            if let Ok(connection) = dial::connect(peering).await
+                && let Ok(PeerReply::Done | PeerReply::Terminated | PeerReply::Unknown) =
+                    connection.send(PeerMessage::Terminate).await
+            {
+                return;
+            }
+            sleep(limits::RETRY_FIRST).await;
+        }
+    };
+    if timeout(limits::DELETION_NOTICE_TIMEOUT, notice).await.is_err() {
+        let name = &peering.name;
+        tracing::warn!(
+            target: "agent::peering", name,
+            "deleted a peering, but could not notify the other cluster; delete it there too"
+        );
     }
     while let Err(ProposeError::Failed(error)) = context.raft.propose(peering::remove(peering).encode().into()).await {
         tracing::warn!(target: "agent::peering", name = peering.name, %error, "failed to delete a peering, will retry");

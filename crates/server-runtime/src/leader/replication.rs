@@ -20,21 +20,27 @@ struct ReplicationState {
     progress: Progress,
     /// Stored progress.
     mark: Progress,
+    /// Index of the last restore in this datacenter.
+    restored: u64,
     /// Last seen index, used to wait for a later one.
     seen: u64,
     started: Instant,
 }
 
 impl ReplicationState {
-    fn new(mark: Progress) -> Self {
-        Self { progress: mark, mark, seen: 0, started: Instant::now() }
+    fn new(context: &LeaderContext, copy: &(ReplicatedKind, String)) -> Self {
+        let restored = context.raft.reader().load().restore_index();
+        let mark = mark(context, copy);
+        // A restore can mix the progress of a replication with older data.
+        let progress = if restored == 0 { mark } else { Progress::default() };
+        Self { progress, mark, restored, seen: 0, started: Instant::now() }
     }
 
-    /// Returns whether to start from the beginning: the stored progress changed, for example after a restore, or a full
-    /// comparison is due.
-    fn is_over(&self, mark: Progress, of: &ReplicatedKind) -> bool {
-        mark != self.mark
-            || !matches!(of, ReplicatedKind::Keys(_)) && self.started.elapsed() >= limits::COPY_COMPARE_INTERVAL
+    /// Returns whether to start again: the stored progress changed, a snapshot was restored, or a full comparison is due.
+    fn is_over(&self, context: &LeaderContext, copy: &(ReplicatedKind, String)) -> bool {
+        mark(context, copy) != self.mark
+            || context.raft.reader().load().restore_index() != self.restored
+            || !matches!(copy.0, ReplicatedKind::Keys(_)) && self.started.elapsed() >= limits::COPY_COMPARE_INTERVAL
     }
 }
 
@@ -53,12 +59,11 @@ pub(super) async fn copy_all(context: &LeaderContext) {
 }
 
 async fn run_replication(context: &LeaderContext, copy: &(ReplicatedKind, String)) {
-    let mut state = ReplicationState::new(mark(context, copy));
+    let mut state = ReplicationState::new(context, copy);
     let mut logged = None;
     loop {
-        let mark = mark(context, copy);
-        if state.is_over(mark, &copy.0) {
-            state = ReplicationState::new(mark);
+        if state.is_over(context, copy) {
+            state = ReplicationState::new(context, copy);
         }
         match advance(context, copy, &mut state).await {
             Ok(()) => logged = None,

@@ -36,11 +36,7 @@ impl TestCluster {
         let cluster = Self { servers, dir, options };
         cluster.gossip();
         let members: Vec<_> = cluster.servers.iter().map(TestServer::as_new).collect();
-        // All servers bootstrap at the same time, as with `-bootstrap-expect`.
-        let begun = cluster.servers.iter().map(|server| server.raft.bootstrap(&members));
-        for result in futures::future::join_all(begun).await {
-            result.unwrap();
-        }
+        cluster.servers[0].raft.bootstrap(&members).await.unwrap();
         for server in &cluster.servers {
             server.until_leader_known().await;
         }

@@ -17,7 +17,8 @@ use rpc::pool::ConnectionPool;
 use server::request::{
     Action, Answer, Body, Consistency, KvChange, KvVerb, Query, ReadOptions, Request, RequestError, Response, Write,
 };
-use server_runtime::server::{RpcHandler, Server};
+use server_runtime::RpcHandler;
+use server_runtime::server::Server;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;

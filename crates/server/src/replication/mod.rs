@@ -99,10 +99,11 @@ pub(crate) fn answer(
     asked: &Changes,
     datacenter: &str,
 ) -> Result<SourceChanges, RequestError> {
-    let (index, data) = (view.index(), view.data_id(datacenter));
-    // The index of a restored source can be lower, and that of a rebuilt one has another meaning.
-    let can_continue = asked.after.data == data && asked.after.written.max(asked.after.deleted) <= index;
-    let after = if can_continue { asked.after } else { Progress { data, ..Progress::default() } };
+    let index = view.index();
+    let start = Progress { written: 0, deleted: 0, data: view.data_id(datacenter), restored: view.restore_index() };
+    let is_same_history = (asked.after.data, asked.after.restored) == (start.data, start.restored)
+        && asked.after.written.max(asked.after.deleted) <= index;
+    let after = if is_same_history { asked.after } else { start };
     let mut written = asked.of.written(view, after.written);
     if !written.iter().all(|row| row.is_seen_by(caller)) {
         return Err(acl::denied());
@@ -120,7 +121,7 @@ pub(crate) fn answer(
     };
     let progress = match written.last() {
         Some(last) if !is_all => Progress { written: last.modify_index(), ..after },
-        _ => Progress { written: index, deleted: index, data },
+        _ => Progress { written: index, deleted: index, ..after },
     };
     Ok(SourceChanges { written, gone, progress, is_all })
 }

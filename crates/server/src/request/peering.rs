@@ -82,8 +82,10 @@ pub enum PeerReply {
     Exports(Exports),
     /// Response to the other messages.
     Done,
-    /// The peering no longer exists in the receiving cluster.
+    /// The receiving cluster has deleted the peering.
     Terminated,
+    /// The receiving cluster does not know the peering. It may have been restored from an older snapshot.
+    Unknown,
     /// The request failed, with the error message.
     Failed(String),
 }

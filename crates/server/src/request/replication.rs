@@ -31,6 +31,8 @@ pub struct Progress {
     pub deleted: u64,
     /// Identity of the data to which the indexes belong.
     pub data: DataId,
+    /// Index of the last restore. Restored objects have their old indexes.
+    pub restored: u64,
 }
 
 /// Request for changes.

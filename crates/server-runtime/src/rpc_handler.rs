@@ -1,0 +1,98 @@
+//! Decoding of the calls on port 8300, and their dispatch to the server.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rpc::frame::ConnectionKind;
+use rpc::message::{self, Method};
+use server::request::{ErrorKind, RequestError, Response};
+use telemetry::traces::Span;
+
+use crate::server::Server;
+
+/// RPC handler of a server. Clones share it.
+#[derive(Clone)]
+pub struct RpcHandler(pub Arc<Server>);
+
+impl rpc::calls::Handler for RpcHandler {
+    fn has_server_at(&self, address: std::net::IpAddr) -> bool {
+        self.0.directory().has_server_at(address)
+    }
+
+    fn is_authenticated(&self, head: &[u8]) -> bool {
+        self.0.is_call_authenticated(head)
+    }
+
+    fn confirm(&self, head: &[u8]) -> impl Future<Output = rpc::calls::Verdict> + Send {
+        self.0.confirm_call(head)
+    }
+
+    fn is_for_servers(&self, method: u8) -> bool {
+        Method::from_byte(method).is_some_and(Method::is_for_servers)
+    }
+
+    fn handle(&self, connection_kind: ConnectionKind, method: u8, payload: Bytes) -> rpc::calls::Answer {
+        let server = self.0.clone();
+        let method = Method::from_byte(method);
+        Box::pin(async move {
+            match (connection_kind, method) {
+                (ConnectionKind::Requests, Some(Method::Request)) => match message::decode_request(&payload) {
+                    Ok((request, trace)) => {
+                        // A traced payload ends with the caller's span, which must not reach the leader.
+                        let encoded = trace.is_none().then_some(&payload);
+                        let span = Span::of_call(trace, "rpc");
+                        let response = span.run(server.call_encoded(request, encoded)).await;
+                        message::encode(&span.end_with(response))
+                    }
+                    Err(error) => unreadable(&error),
+                },
+                (ConnectionKind::Requests, Some(Method::Forwarded)) => match message::decode_request(&payload) {
+                    Ok((request, trace)) => {
+                        let span = Span::of_call(trace, "rpc");
+                        let response = span.run(server.call_forwarded(request)).await;
+                        message::encode(&span.end_with(response))
+                    }
+                    Err(error) => unreadable(&error),
+                },
+                (ConnectionKind::Requests, Some(method @ (Method::Across | Method::ToPrimary))) => {
+                    match message::decode_request(&payload) {
+                        Ok((request, trace)) => {
+                            let span = Span::of_call(trace, "rpc");
+                            let response = span.run(server.call_across(request, method == Method::ToPrimary)).await;
+                            message::encode(&span.end_with(response))
+                        }
+                        Err(error) => unreadable(&error),
+                    }
+                }
+                (ConnectionKind::Probes, Some(Method::Ping)) => Bytes::new(),
+                (ConnectionKind::Requests, Some(Method::Offer)) => match message::decode(&payload) {
+                    Ok(offer) => message::encode(&server.handle_offer(&offer).await),
+                    Err(error) => unreadable(&error),
+                },
+                (ConnectionKind::Requests, Some(Method::Pull)) => match message::decode(&payload) {
+                    Ok(pull) => message::encode(&server.pull(pull).await),
+                    Err(error) => unreadable(&error),
+                },
+                (ConnectionKind::Requests, Some(Method::Push)) => match message::decode(&payload) {
+                    Ok(push) => message::encode(&server.push(push).await),
+                    Err(error) => unreadable(&error),
+                },
+                (ConnectionKind::AutoConfig, Some(Method::AutoConfig)) => match message::decode(&payload) {
+                    Ok(auto_config_request) => {
+                        message::encode(&Box::pin(server.configure_client(auto_config_request)).await)
+                    }
+                    Err(error) => unreadable(&error),
+                },
+                (ConnectionKind::Entries | ConnectionKind::Heartbeats | ConnectionKind::Snapshots, Some(method)) => {
+                    server.raft().inbound().handle(method, payload).await
+                }
+                (_, _) => unreadable(&"unknown RPC method"),
+            }
+        })
+    }
+}
+
+fn unreadable(cause: &dyn std::fmt::Display) -> Bytes {
+    let error = RequestError::new(ErrorKind::BadRequest, format!("invalid request: {cause}"));
+    message::encode(&Err::<Response, RequestError>(error))
+}
