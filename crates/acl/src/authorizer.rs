@@ -185,14 +185,15 @@ impl Authorizer {
             && names.all().all(|(_, grant)| grant.access.grants(level))
     }
 
-    /// Returns whether a level is granted for all keys under a prefix. The prefix itself must grant it, and no rule
+    /// Returns whether a level is granted for all names with a prefix. The prefix itself must grant it, and no rule
     /// below the prefix may deny it.
     #[must_use]
-    pub fn allows_key_tree(&self, prefix: &[u8], level: Level) -> bool {
-        let Some(names) = self.named.get(&Resource::Key) else { return self.default_allows(Resource::Key) };
+    pub fn allows_prefix(&self, resource: Resource, prefix: &[u8], level: Level) -> bool {
+        let Some(names) = self.named.get(&resource) else { return self.default_allows(resource) };
+        let prefix = &*comparable(resource, prefix);
         let base = names
             .find_prefix(prefix)
-            .map_or_else(|| self.default_allows(Resource::Key), |(_, _, grant)| grant.access.grants(level));
+            .map_or_else(|| self.default_allows(resource), |(_, _, grant)| grant.access.grants(level));
         base && names.all().all(|(name, grant)| !name.starts_with(prefix) || grant.access.grants(level))
     }
 
@@ -357,14 +358,17 @@ mod tests {
             &[r#"key_prefix "a/" { policy = "write" } key "a/b/secret" { policy = "read" }"#],
             Default::Deny,
         );
-        assert!(it.allows_key_tree(b"a/c", Level::Write) && it.allows_key_tree(b"a/b/x", Level::Write));
         assert!(
-            !it.allows_key_tree(b"a/", Level::Write)
-                && !it.allows_key_tree(b"a/b", Level::Write)
-                && !it.allows_key_tree(b"", Level::Write)
+            it.allows_prefix(Resource::Key, b"a/c", Level::Write)
+                && it.allows_prefix(Resource::Key, b"a/b/x", Level::Write)
+        );
+        assert!(
+            !it.allows_prefix(Resource::Key, b"a/", Level::Write)
+                && !it.allows_prefix(Resource::Key, b"a/b", Level::Write)
+                && !it.allows_prefix(Resource::Key, b"", Level::Write)
         );
         let open = authorizer(&[r#"key "x" { policy = "write" }"#], Default::Allow);
-        assert!(open.allows_key_tree(b"", Level::Write));
+        assert!(open.allows_prefix(Resource::Key, b"", Level::Write));
     }
 
     #[test]
@@ -385,7 +389,7 @@ mod tests {
         let all = authorizer(&[&crate::global_rules(Access::Write)], Default::Deny);
         assert!(all.allows(Resource::Intention, "*", Level::Write));
         assert!(Resource::ALL.iter().all(|resource| all.allows(*resource, "x", Level::Write)));
-        assert!(all.allows_key_tree(b"", Level::Write));
+        assert!(all.allows_prefix(Resource::Key, b"", Level::Write));
     }
 
     #[test]
@@ -457,7 +461,7 @@ mod tests {
             rules in proptest::collection::vec(rule(), 0..12), prefix in "[ab]{0,2}", below in "[ab]{0,3}",
         ) {
             let it = Authorizer::new(&[Rules { named: rules, ..Rules::default() }], Default::Deny);
-            if it.allows_key_tree(prefix.as_bytes(), Level::Write) {
+            if it.allows_prefix(Resource::Key, prefix.as_bytes(), Level::Write) {
                 let name = [prefix, below].concat();
                 prop_assert!(it.allows(Resource::Key, &name, Level::Write));
             }

@@ -33,6 +33,9 @@ pub enum RulesError {
         "Failed to parse ACL rules: {0:?} is not supported, and ignoring it could grant access; correct or remove it"
     )]
     Unknown(String),
+    /// A field has several values, of which only one could apply.
+    #[error("Failed to parse ACL rules: {0:?} is set more than once; keep only one")]
+    Repeated(String),
     /// Invalid access level.
     #[error("Invalid {kind} policy: {rendered}")]
     Access {
@@ -111,7 +114,11 @@ impl Rules {
     /// # Errors
     /// Returns an error if the text is too long, is neither HCL nor JSON, or contains an invalid or unknown rule.
     pub fn parse(text: &str, syntax: Syntax) -> Result<Self, RulesError> {
-        Self::parse_with(text, syntax, |_, _| false)
+        let document = read(text)?;
+        match document.replaced.as_ref().or_else(|| other_spelling(&document.root)) {
+            Some(key) => Err(RulesError::Repeated(key.clone())),
+            None => Self::of(&document, syntax, |_, _| false),
+        }
     }
 
     /// Parses a stored policy, which Consul or an older version may have accepted. Unknown parts are ignored unless they
@@ -120,14 +127,10 @@ impl Rules {
     /// # Errors
     /// As [`Rules::parse`].
     pub fn parse_stored(text: &str, syntax: Syntax) -> Result<Self, RulesError> {
-        Self::parse_with(text, syntax, |key, value| !key.eq_ignore_ascii_case("sentinel") && !restricts(value))
+        Self::of(&read(text)?, syntax, |key, value| !key.eq_ignore_ascii_case("sentinel") && !restricts(value))
     }
 
-    fn parse_with(text: &str, syntax: Syntax, may_ignore: MayIgnore) -> Result<Self, RulesError> {
-        if text.len() > RULES_BYTES_MAX {
-            return Err(RulesError::TooLong(text.len()));
-        }
-        let document = hcl::parse(text)?;
+    fn of(document: &hcl::Document, syntax: Syntax, may_ignore: MayIgnore) -> Result<Self, RulesError> {
         let mut rules = Self::default();
         for (key, value) in &document.root {
             rules.add(&key.to_lowercase(), value, syntax, may_ignore)?;
@@ -203,6 +206,24 @@ impl std::fmt::Display for Rules {
         let mut given = scalars.into_iter().filter_map(|(word, access)| Some((word, (*access)?)));
         given.try_for_each(|(word, access)| writeln!(f, "{word} = {:?}", access.as_str()))
     }
+}
+
+fn read(text: &str) -> Result<hcl::Document, RulesError> {
+    if text.len() > RULES_BYTES_MAX { Err(RulesError::TooLong(text.len())) } else { Ok(hcl::parse(text)?) }
+}
+
+/// Returns a text field, at any depth, that is also set in another letter case.
+fn other_spelling(object: &Map<String, Value>) -> Option<&String> {
+    fn below(value: &Value) -> Option<&String> {
+        match value {
+            Value::Object(inner) => other_spelling(inner),
+            Value::Array(items) => items.iter().find_map(below),
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => None,
+        }
+    }
+    let mut seen = std::collections::BTreeSet::new();
+    let mut texts = object.iter().filter(|(_, value)| value.is_string()).map(|(key, _)| key);
+    texts.find(|key| !seen.insert(key.to_lowercase())).or_else(|| object.values().find_map(below))
 }
 
 /// Decides by its key and value whether an unknown part of a policy is ignored.
@@ -312,6 +333,20 @@ mod tests {
         assert_eq!(rules, parse(json).expect("rules"));
         assert_eq!(rules.named.len(), 3);
         assert_eq!(rules.named[2].intentions, Some(Access::Write));
+    }
+
+    #[test]
+    fn a_second_value_does_not_replace_a_denial() {
+        for text in [
+            r#"acl = "deny" acl = "write""#,
+            r#"acl = "deny" ACL = "write""#,
+            r#"key "a" { policy = "deny" policy = "write" }"#,
+            r#"key "b" { policy = "read" } key "a" { policy = "write" Policy = "deny" }"#,
+            r#"{"key": {"a": {"policy": "deny", "policy": "write"}}}"#,
+        ] {
+            assert!(matches!(parse(text), Err(RulesError::Repeated(_))), "{text}");
+        }
+        assert!(parse(r#"acl = "read" acl = "read" key "a" { policy = "deny" } key "A" { policy = "write" }"#).is_ok());
     }
 
     #[test]

@@ -92,7 +92,7 @@ fn tls(trusted: Authorities<'_>) -> Result<Arc<ClientConfig>, String> {
 /// The message contains the URL, but never the contents of the request.
 pub async fn json(url: &str, ca: &str, credential: Credential<'_>, sent: Sent) -> Result<Json, String> {
     let body = text(url, ca, credential, sent).await?;
-    serde_json::from_str(&body).map_err(|error| format!("{url:?}: the response is not JSON: {error}"))
+    serde_json::from_str(&body).map_err(|error| format!("{:?}: the response is not JSON: {error}", shown(url)))
 }
 
 /// Returns the response as text.
@@ -101,13 +101,18 @@ pub async fn json(url: &str, ca: &str, credential: Credential<'_>, sent: Sent) -
 /// The message contains the URL and the server's explanation, but never the contents of the request.
 pub async fn text(url: &str, ca: &str, credential: Credential<'_>, sent: Sent) -> Result<String, String> {
     let verb = if matches!(sent, Sent::Nothing) { "Get" } else { "Post" };
-    let wrong = |reason: String| format!("{verb} {url:?}: {reason}");
+    let wrong = |reason: String| format!("{verb} {:?}: {reason}", shown(url));
     let authorities = if ca.is_empty() { Authorities::System } else { Authorities::Pem(ca) };
     let (status, _, body) = exchange(url, authorities, credential, sent, BODY_BYTES_MAX).await.map_err(wrong)?;
     if !(200..300).contains(&status) {
         return Err(wrong(format!("unexpected status {status}{}", explanation(&body))));
     }
     String::from_utf8(body.to_vec()).map_err(|_| wrong("the answer is not text".to_owned()))
+}
+
+/// Returns a URL for errors, which can reach callers without a token: without its password and its query.
+fn shown(url: &str) -> String {
+    model::without_password(url.split_once('?').map_or(url, |(address, _)| address), "***")
 }
 
 /// Returns the error message in a response of Amazon or of a Kubernetes API server, preceded by a colon.

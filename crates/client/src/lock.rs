@@ -170,7 +170,11 @@ impl Contender {
                 (Instant::now(), self.client.session_renew(&self.session, &self.options.datacenter).await)
             };
             // The session may expire while a renewal gets no response.
-            let Ok((asked, response)) = tokio::time::timeout(SESSION_TTL.saturating_sub(renewed.elapsed()), renewal).await else { return };
+            let Ok((asked, response)) =
+                tokio::time::timeout(SESSION_TTL.saturating_sub(renewed.elapsed()), renewal).await
+            else {
+                return;
+            };
             match response {
                 Ok(Some(_)) => (renewed, pause) = (asked, SESSION_TTL / 2),
                 Ok(None) => return,

@@ -206,6 +206,8 @@ impl SigningRequest {
                 "has a DNS name that is not a host name"
             } else if is_of_server(&name, signing.datacenter) || (is_agent && name.contains('*')) {
                 "must not have the name of a server"
+            } else if is_agent && name.contains(".ingress.") {
+                "must not have a name of an ingress gateway"
             } else if !is_agent && !signing.gateway.is_some_and(|gateway| is_of_gateway(&name, gateway)) {
                 "has a DNS name that is not in the ingress-gateway entry of its service"
             } else {

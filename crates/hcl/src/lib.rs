@@ -19,6 +19,8 @@ pub struct Document {
     pub root: Map<String, Value>,
     /// Line number of the first occurrence of each key, starting at 1.
     pub lines: BTreeMap<String, usize>,
+    /// First key that was set again to another value, which replaced the earlier one.
+    pub replaced: Option<String>,
 }
 
 /// Position and reason of a syntax error.
@@ -44,7 +46,7 @@ pub fn parse(text: &str) -> Result<Document, SyntaxError> {
     if parser.peek().is_some() {
         return Err(parser.error("something follows the end of the object"));
     }
-    Ok(Document { root, lines: parser.lines })
+    Ok(Document { root, lines: parser.lines, replaced: parser.replaced })
 }
 
 /// Returns the length in bytes of the quoted text or heredoc at the start of the text.
@@ -66,13 +68,14 @@ struct Parser<'a> {
     /// True if `${` has no special meaning.
     is_json: bool,
     lines: BTreeMap<String, usize>,
+    replaced: Option<String>,
     /// Last position whose line number was computed, so that no line is counted twice.
     counted: Cell<(usize, usize)>,
 }
 
 impl<'a> Parser<'a> {
     fn new(text: &'a str) -> Self {
-        Self { text, at: 0, is_json: false, lines: BTreeMap::new(), counted: Cell::new((0, 1)) }
+        Self { text, at: 0, is_json: false, lines: BTreeMap::new(), replaced: None, counted: Cell::new((0, 1)) }
     }
 
     fn peek(&self) -> Option<char> {
@@ -156,7 +159,9 @@ impl<'a> Parser<'a> {
             } else {
                 self.block(&key_path, depth + 1)?
             };
-            insert(&mut object, key, value);
+            if insert(&mut object, &key, value) {
+                self.replaced.get_or_insert(key);
+            }
             self.skip_space()?;
             self.eat(',');
         }
@@ -356,17 +361,19 @@ impl<'a> Parser<'a> {
     }
 }
 
-fn insert(object: &mut Map<String, Value>, key: String, value: Value) {
-    let Some(old) = object.get_mut(&key) else {
-        object.insert(key, value);
-        return;
+/// Adds a value. Lists and blocks with the same key are joined. Returns whether it has replaced a different value.
+fn insert(object: &mut Map<String, Value>, key: &str, value: Value) -> bool {
+    let Some(old) = object.get_mut(key) else {
+        object.insert(key.to_owned(), value);
+        return false;
     };
     match (old, value) {
         (Value::Array(items), Value::Array(more)) => items.extend(more),
         (Value::Array(items), more @ Value::Object(_)) => items.push(more),
         (old @ Value::Object(_), more @ Value::Object(_)) => *old = Value::Array(vec![old.take(), more]),
-        (old, last) => *old = last,
+        (old, last) => return std::mem::replace(old, last) != *old,
     }
+    false
 }
 
 fn number(word: &str) -> Option<Value> {

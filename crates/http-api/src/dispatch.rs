@@ -110,7 +110,7 @@ pub async fn handle(State(state): State<Arc<HttpState>>, request: Request<Body>)
     };
     let render_options =
         RenderOptions { pretty: state.pretty_always || query.has("pretty"), gzip: gzip::is_accepted(&head.headers) };
-    if let Err(failure) = state.policy.check_blocked(route.pattern) {
+    if let Err(failure) = state.policy.check_blocked(&path) {
         return render_with_headers(&state, Err(failure), render_options).await;
     }
     let Some(endpoint) = route.endpoints.iter().find(|endpoint| endpoint.method == head.method) else {

@@ -42,9 +42,11 @@ impl Policy {
         })
     }
 
-    /// Rejects a blocked endpoint, regardless of the method. `pattern` is the route, such as `/v1/kv/`.
-    pub fn check_blocked(&self, pattern: &str) -> Result<(), Failure> {
-        match self.blocked.iter().any(|prefix| pattern.starts_with(prefix.as_str())) {
+    /// Rejects a blocked endpoint, regardless of the method. `path` is decoded. Its case is ignored, as in the names of services.
+    pub fn check_blocked(&self, path: &[u8]) -> Result<(), Failure> {
+        let is_prefix =
+            |prefix: &String| path.get(..prefix.len()).is_some_and(|it| it.eq_ignore_ascii_case(prefix.as_bytes()));
+        match self.blocked.iter().any(is_prefix) {
             true => Err(Failure::new(StatusCode::FORBIDDEN, "Endpoint is blocked by agent configuration")),
             false => Ok(()),
         }
@@ -93,7 +95,7 @@ mod tests {
 
     #[test]
     fn blocked_endpoints_are_refused_to_all() {
-        assert!(policy().check_blocked("/v1/acl/tokens").is_err() && policy().check_blocked("/v1/kv/").is_ok());
+        assert!(policy().check_blocked(b"/v1/acl/tokens").is_err() && policy().check_blocked(b"/v1/kv/").is_ok());
     }
 
     #[test]

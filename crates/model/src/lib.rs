@@ -46,6 +46,7 @@ mod session;
 mod sockets;
 mod time;
 mod txn;
+mod url;
 pub mod version;
 mod views;
 mod virtual_ip;
@@ -103,6 +104,7 @@ pub use session::{HeldLock, LockDelay, ServiceCheck, Session, SessionBehavior};
 pub use sockets::{host_and_port, listen_candidates};
 pub use time::Timestamp;
 pub use txn::{ObjectVerb, TxnError, TxnOp, TxnRead, TxnResponse, TxnResult};
+pub use url::without_password;
 pub use views::{CheckServiceNode, NodeServices, ServiceInstance};
 pub use virtual_ip::{VIRTUAL_ADDRESS_TAG, VirtualIpChange, VirtualIps};
 

@@ -151,7 +151,8 @@ impl RaftNode {
             }
             let last_contact = Arc::new(LastContact::default());
             let (contact, surveyed) = (last_contact.clone(), survey.clone());
-            let inbound = Inbound::new(raft.clone(), snapshots.clone(), contact, rejoin.clone(), log.clone(), surveyed, cluster);
+            let inbound =
+                Inbound::new(raft.clone(), snapshots.clone(), contact, rejoin.clone(), log.clone(), surveyed, cluster);
             let (timeouts, contact) = (Timeouts::new(settings.multiplier), last_contact.clone());
             tokio::spawn(super::elections::run(raft.clone(), timeouts, contact, rejoin.clone(), log.clone()));
             let (sender, leadership) = Leadership::channel();
@@ -565,7 +566,8 @@ impl RaftNode {
                     let leader = leadership.current().leader.map(|(id, _)| id);
                     return match leader.filter(|leader| to.is_some() && *leader != target.to_server_id()) {
                         Some(other) => {
-                            let text = format!("server {target} did not take over leadership; {other} is the leader now");
+                            let text =
+                                format!("server {target} did not take over leadership; {other} is the leader now");
                             Err(ProposeError::Failed(failed(&text)))
                         }
                         None => Ok(()),

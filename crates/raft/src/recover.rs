@@ -16,8 +16,8 @@ use serde::Deserialize;
 use state::Store;
 use uuid::Uuid;
 
-use super::cluster_id::ClusterId;
 use super::blocking;
+use super::cluster_id::ClusterId;
 use super::log_store::LogStore;
 use super::snapshot::SnapshotStore;
 use super::storage::rejoin::Forgotten;

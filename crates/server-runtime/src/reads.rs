@@ -158,7 +158,10 @@ impl Server {
         let meta = ReadMeta {
             fencing_token: reading.fencing_token,
             is_filtered: reading.is_filtered,
-            session_ttl_ms: asked.session.and_then(|id| self.sessions.remaining_ms(self.leading_term()?, &id)),
+            session_ttl_ms: asked
+                .session
+                .filter(|_| !reading.is_filtered)
+                .and_then(|id| self.sessions.remaining_ms(self.leading_term()?, &id)),
             ..self.read_meta(reading.index, done)
         };
         Response::Read(meta, reading.body)

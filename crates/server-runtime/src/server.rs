@@ -336,7 +336,11 @@ impl Server {
     }
 
     /// Like [`Server::call`]. A follower sends `encoded` to the leader instead of encoding the request again.
-    pub(super) async fn call_encoded(&self, request: Request, encoded: Option<&Bytes>) -> Result<Response, RequestError> {
+    pub(super) async fn call_encoded(
+        &self,
+        request: Request,
+        encoded: Option<&Bytes>,
+    ) -> Result<Response, RequestError> {
         self.rates.before_answering(&request)?;
         self.route(request, encoded).await
     }

@@ -47,8 +47,10 @@ pub enum Object {
     OrphanedCheck(CheckId, ServiceId),
     /// Session on a node.
     Session(NodeName),
-    /// Prepared query with a name, or a template.
+    /// Prepared query with a name.
     PreparedQuery(String),
+    /// Template of prepared queries, which answers for all names with this prefix.
+    QueryTemplate(String),
     /// Config entry by kind and name.
     ConfigEntry(EntryKind, String),
     /// Extension, raw Envoy configuration or path of a file, which runs code or overwrites data on the machine of a proxy.
@@ -307,7 +309,9 @@ impl WriteSet {
 
     /// Adds a prepared query. One without a name belongs to its session.
     fn prepared_query(&mut self, tables: &Tables, query: &PreparedQuery) {
-        if query.name.is_empty() && !query.is_template() {
+        if query.is_template() {
+            self.insert(Object::QueryTemplate(query.name.clone()));
+        } else if query.name.is_empty() {
             self.session(tables, &query.session);
         } else {
             self.insert(Object::PreparedQuery(query.name.clone()));

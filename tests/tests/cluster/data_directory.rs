@@ -164,7 +164,8 @@ fn a_clone_stops_and_its_original_stays() {
         let data_dir = format!("-data-dir={}", image.path().display());
         // The original must answer within the timeout, also on a busy machine.
         let patient = "-hcl=gossip_lan { probe_timeout = \"20s\" probe_interval = \"40s\" }";
-        let mut clone = Agent::start(&Program::ours(), &[&arguments[..], &[name_of_clone, &data_dir, patient]].concat());
+        let mut clone =
+            Agent::start(&Program::ours(), &[&arguments[..], &[name_of_clone, &data_dir, patient]].concat());
         let ended = clone.wait_until_ended();
         assert!(!ended.status.success() && ended.log.contains("this one is a clone"), "{}", ended.log);
         let known = server.get_json("/v1/agent/members");

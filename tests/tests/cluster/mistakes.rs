@@ -18,7 +18,8 @@ fn keys(agent: &Agent) -> String {
 
 #[test]
 fn joined_clusters_keep_their_own_data() {
-    let [production, mut staging] = ["-node=production", "-node=staging"].map(|name| Agent::server(&Program::ours(), &[name]));
+    let [production, mut staging] =
+        ["-node=production", "-node=staging"].map(|name| Agent::server(&Program::ours(), &[name]));
     production.put("/v1/kv/production", "1");
     // A leader with a later term and a longer log would win.
     staging.restart();
@@ -69,7 +70,9 @@ fn an_agent_with_the_name_of_another_one_removes_nothing() {
     let original = Agent::start(&Program::ours(), &["-node=client", &join, r#"-hcl=service { name = "web" }"#]);
     let instances = || server.get_json("/v1/catalog/service/web");
     server.wait_until_registered("client");
-    let before = eventually("the service", TIMEOUT, || Some(instances()).filter(|it| *it != json!([])).ok_or_else(|| original.log()));
+    let before = eventually("the service", TIMEOUT, || {
+        Some(instances()).filter(|it| *it != json!([])).ok_or_else(|| original.log())
+    });
     let ended = Agent::start(&Program::ours(), &["-node=client", &join]).wait_until_ended();
     assert!(!ended.status.success(), "{}", ended.log);
     assert_eq!(instances()[0]["CreateIndex"], before[0]["CreateIndex"]);

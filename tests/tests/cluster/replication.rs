@@ -222,7 +222,9 @@ fn keys_are_compared_again_after_a_restore_on_either_side() {
     let copy = Agent::server(&Program::ours(), &["-datacenter=dc2", &join, copied]);
     let until_like = || {
         let export = |agent: &Agent| agent.output_of(&["kv", "export", "app/"]);
-        eventually("the keys of the source", TIMEOUT, || if export(&copy) == export(&source) { Ok(()) } else { Err(export(&copy)) });
+        eventually("the keys of the source", TIMEOUT, || {
+            if export(&copy) == export(&source) { Ok(()) } else { Err(export(&copy)) }
+        });
     };
     for (round, restored) in [&copy, &source].into_iter().enumerate() {
         source.put("/v1/kv/app/changed", "before");

@@ -91,6 +91,7 @@ fn a_transfer_to_a_stalled_server_is_no_success() {
     let (leader, target) = (&cluster.servers[cluster.leader()], &cluster.servers[cluster.follower()]);
     let id = target.get_json("/v1/agent/self")["Config"]["NodeID"].as_str().expect("an ID").to_owned();
     target.signal(Signal::SIGSTOP);
-    let response = leader.request("POST", &format!("/v1/operator/raft/transfer-leader?id={id}"), b"").expect("an answer");
+    let response =
+        leader.request("POST", &format!("/v1/operator/raft/transfer-leader?id={id}"), b"").expect("an answer");
     assert_eq!(response.status, 500, "{}", response.text());
 }

@@ -312,3 +312,14 @@ fn what_auth_methods_name_is_never_opened() {
     let good = put(&config("kubernetes", &[host, ("CACert", &ca), ("ServiceAccountJWT", &jwt)]));
     assert_eq!(good.status, 200, "{}", good.text());
 }
+
+#[test]
+fn blocked_paths_can_be_longer_than_their_routes() {
+    let blocked = r#"-hcl=http_config { block_endpoints = ["/v1/kv/prod", "/v1/catalog/service/db"] }"#;
+    let agent = Agent::server(&Program::ours(), &[blocked]);
+    for (path, status) in
+        [("/v1/kv/prod/x", 403), ("/v1/kv/%70rod", 403), ("/v1/catalog/service/DB", 403), ("/v1/kv/test", 404)]
+    {
+        assert_eq!(agent.request("GET", path, b"").expect("an answer").status, status, "{path}");
+    }
+}

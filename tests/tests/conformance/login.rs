@@ -98,7 +98,10 @@ fn tokens_of_an_issuer_with_a_key_set() {
         assert_eq!((&token["Local"], &token["AuthMethod"]), (&json!(false), &json!("j")));
         assert!(token["ExpirationTime"].is_string(), "{token}");
         // The Kelvin sign must not be folded to a `k`, which would give its bearer the identity of another service.
-        assert!(program.path() != Program::ours().path() || login(&agent, "j", &sign(&claims("\u{212a}ey", json!(["dev"])))).is_err());
+        assert!(
+            program.path() != Program::ours().path()
+                || login(&agent, "j", &sign(&claims("\u{212a}ey", json!(["dev"])))).is_err()
+        );
         // The token must have exactly the permissions of its identity.
         let secret = token["SecretID"].as_str().expect("a secret");
         let register = |name: &str| call(&agent, "PUT", "agent/service/register", secret, &json!({"Name": name})).0;

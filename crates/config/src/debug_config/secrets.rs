@@ -1,5 +1,6 @@
 //! Secrets inside of free-form values, such as the headers of a check or the settings of a provider.
 
+use model::without_password;
 use serde_json::Value;
 
 use super::{HIDDEN, is_secret};
@@ -15,7 +16,7 @@ pub(super) fn hide_named(value: &Value) -> Value {
 fn hide(value: &Value, is_hidden: bool) -> Value {
     match value {
         Value::String(_) if is_hidden => HIDDEN.into(),
-        Value::String(text) => without_password(text).into(),
+        Value::String(text) => without_password(text, HIDDEN).into(),
         Value::Array(items) => items.iter().map(|item| hide(item, is_hidden)).collect(),
         Value::Object(fields) => {
             let is_named =
@@ -26,22 +27,12 @@ fn hide(value: &Value, is_hidden: bool) -> Value {
     }
 }
 
-/// Hides the password in a URL. Other texts stay as they are.
-fn without_password(text: &str) -> String {
-    let hidden = || {
-        let (scheme, rest) = text.split_once("://")?;
-        let (user_info, _) = rest[..rest.find(['/', '?', '#']).unwrap_or(rest.len())].rsplit_once('@')?;
-        Some(format!("{scheme}://{}:{HIDDEN}{}", user_info.split_once(':')?.0, &rest[user_info.len()..]))
-    };
-    hidden().unwrap_or_else(|| text.to_owned())
-}
-
 /// Hides the secret values in an entry such as `provider=aws secret_access_key=...`.
 pub(super) fn hide_arguments(entry: &str) -> String {
     let shown = |(name, value, written): (&str, String, &str)| match is_secret(name) {
         true => format!("{name}={HIDDEN}"),
-        false if written == value => format!("{name}={}", without_password(written)),
-        false => format!("{name}={:?}", without_password(&value)),
+        false if written == value => format!("{name}={}", without_password(written, HIDDEN)),
+        false => format!("{name}={:?}", without_password(&value, HIDDEN)),
     };
     crate::provider::arguments(entry).into_iter().map(shown).collect::<Vec<_>>().join(" ")
 }

@@ -69,14 +69,7 @@ fn title_case(method: &str) -> String {
 
 /// Removes the password from a URL, because check output is visible to everyone with access to the catalog.
 fn without_password(url: &str) -> String {
-    let rendered = || {
-        let (scheme, rest) = url.split_once("://")?;
-        let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-        let (userinfo, host) = rest[..end].rsplit_once('@')?;
-        let (user, _) = userinfo.split_once(':')?;
-        Some(format!("{scheme}://{user}:***@{host}{}", &rest[end..]))
-    };
-    rendered().unwrap_or_else(|| url.to_owned())
+    model::without_password(url, "***")
 }
 
 /// Response whose body has not been read yet, with its connection.

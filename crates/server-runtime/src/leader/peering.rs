@@ -197,7 +197,8 @@ fn ended(response: Result<PeerReply, String>) -> DisconnectReason {
     match response {
         Ok(PeerReply::Terminated) => DisconnectReason::Terminated,
         Ok(PeerReply::Unknown) => DisconnectReason::Lost(
-            "the other cluster does not know this peering: restore a snapshot that has it there, or delete it here".to_owned(),
+            "the other cluster does not know this peering: restore a snapshot that has it there, or delete it here"
+                .to_owned(),
         ),
         Ok(PeerReply::Failed(cause)) | Err(cause) => DisconnectReason::Lost(cause),
         Ok(_) => DisconnectReason::Lost("unexpected response from the other cluster".to_owned()),

@@ -28,7 +28,7 @@ pub(super) fn session(view: &View, caller: &Caller, id: &SessionId) -> Result<()
 
 pub(super) fn kv(caller: &Caller, change: &KvChange) -> Result<(), RequestError> {
     let allowed = match change.verb {
-        KvVerb::DeleteTree => caller.allows_key_tree(&change.key, Level::Write),
+        KvVerb::DeleteTree => caller.allows_prefix(Resource::Key, &change.key, Level::Write),
         KvVerb::Set | KvVerb::Cas | KvVerb::Delete | KvVerb::DeleteCas | KvVerb::Lock | KvVerb::Unlock => {
             caller.allows(Resource::Key, &change.key, Level::Write)
         }
@@ -42,7 +42,7 @@ pub(super) fn kv_copy(caller: &Caller, copy: &KvCopy) -> Result<(), RequestError
     let of_copy = if caller.needs_key_list() { Level::List } else { Level::Read };
     let of_origin = if copy.is_move { Level::Write } else { of_copy };
     for (tree, level) in [(&copy.from, of_origin), (&copy.to, Level::Write)] {
-        if !caller.allows_key_tree(tree, level) {
+        if !caller.allows_prefix(Resource::Key, tree, level) {
             return Err(caller.lacks(Resource::Key, tree, level));
         }
     }

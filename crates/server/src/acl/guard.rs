@@ -125,10 +125,10 @@ impl Caller {
         self.0.as_ref().is_none_or(|known| known.scope.authorizer.allows_by_default())
     }
 
-    /// Returns whether the caller has a level for all keys under a prefix.
+    /// Returns whether the caller has a level for all names with a prefix.
     #[must_use]
-    pub fn allows_key_tree(&self, prefix: &[u8], level: Level) -> bool {
-        self.0.as_ref().is_none_or(|known| known.scope.authorizer.allows_key_tree(prefix, level))
+    pub fn allows_prefix(&self, resource: Resource, prefix: &[u8], level: Level) -> bool {
+        self.0.as_ref().is_none_or(|known| known.scope.authorizer.allows_prefix(resource, prefix, level))
     }
 
     /// Returns whether the caller has a level for all names.

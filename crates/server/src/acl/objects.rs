@@ -30,6 +30,12 @@ pub fn authorize(caller: &Caller, objects: &WriteSet) -> Result<(), RequestError
         Object::OrphanedCheck(check, id) => Err(failed(format!("Unknown service '{id}' for check '{check}'"))),
         Object::Session(node) => caller.require(Session, &**node, Write),
         Object::PreparedQuery(name) => caller.require(Query, name, Write),
+        Object::QueryTemplate(prefix) if caller.allows_prefix(Query, prefix.as_bytes(), Write) => Ok(()),
+        Object::QueryTemplate(prefix) => {
+            let mut error = caller.lacks(Query, prefix, Write);
+            error.message.push_str(" (a template needs it for all names with this prefix)");
+            Err(error)
+        }
         Object::ConfigEntry(kind, name) => mesh::entry(caller, *kind, name, Write),
         Object::ProxyCode => caller.require(Mesh, "", Write).map_err(|mut error| {
             error.message.push_str(

@@ -223,8 +223,12 @@ fn visible_method(caller: &Caller, method: &AclAuthMethod) -> AclAuthMethod {
     {
         let is_secret =
             |name: &str| ["OIDCClientSecret", "ServiceAccountJWT"].iter().any(|it| lenient::same_name(it, name));
-        for (_, value) in config.iter_mut().filter(|(name, _)| is_secret(name)) {
-            *value = Json::String(HIDDEN.to_owned());
+        for (name, value) in config {
+            if is_secret(name) {
+                *value = Json::String(HIDDEN.to_owned());
+            } else if let Json::String(text) = value {
+                *text = model::without_password(text, HIDDEN);
+            }
         }
     }
     method

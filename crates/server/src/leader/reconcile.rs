@@ -30,7 +30,8 @@ pub fn reconcile(view: &View, members: &[AgentMember], own: &NodeName, datacente
             reconcile_member(view, member, own, datacenter),
         ]
     };
-    let mut writes: Vec<Write> = ours().flat_map(all).flatten().collect();
+    let mut writes: Vec<Write> =
+        ours().filter(|member| !claims_external_node(view, member)).flat_map(all).flatten().collect();
     let known: HashSet<String> = ours().map(|member| member.name.to_lowercase()).collect();
     let reaped = view.nodes().filter(|node| {
         let name = node.node.to_lowercase();
@@ -43,7 +44,7 @@ pub fn reconcile(view: &View, members: &[AgentMember], own: &NodeName, datacente
 /// Returns the write that a single member requires, if any. Used for member events.
 #[must_use]
 pub fn reconcile_member(view: &View, member: &AgentMember, own: &NodeName, datacenter: &str) -> Option<Write> {
-    if !is_ours(member, datacenter) {
+    if !is_ours(member, datacenter) || claims_external_node(view, member) {
         return None;
     }
     let node = view.node(&member.name);
@@ -60,6 +61,15 @@ pub fn reconcile_member(view: &View, member: &AgentMember, own: &NodeName, datac
 pub(super) fn is_ours(member: &AgentMember, datacenter: &str) -> bool {
     let is_agent = matches!(member.tags.get("role").map(String::as_str), Some("consul" | "node"));
     is_agent && member.tags.get("dc").is_some_and(|dc| dc == datacenter)
+}
+
+/// Returns whether a member has the name or the ID of a node that was registered externally. Gossip needs no token, so it
+/// must not change such a node. The exception is a node with the address of the member, which its agent may have registered.
+fn claims_external_node(view: &View, member: &AgentMember) -> bool {
+    let by_id = member.tags.get("id").filter(|id| !id.is_empty()).and_then(|id| view.node_by_id(&NodeId::new(id)));
+    let is_own = |node: &Node| node.node.eq_ignore_ascii_case(&member.name) && node.address == member.addr;
+    let mut claimed = view.node(&member.name).into_iter().chain(by_id);
+    claimed.any(|node| view.check(&node.node, SERF_CHECK_ID).is_none() && !is_own(node))
 }
 
 /// Marks a node critical if a new node has taken its name. The catalog reserves the names of healthy nodes, and the

@@ -137,6 +137,19 @@ fn a_new_node_can_take_the_name_of_an_undetected_failed_node() {
 }
 
 #[test]
+fn members_do_not_change_external_nodes() {
+    let mut fixture = Fixture::new();
+    for (name, number) in [("n2", 8), ("other", 3)] {
+        let service = json!({"Service": "pay"});
+        let node = json!({"Node": name, "ID": format!("{ID}{number}"), "Address": "10.9.9.9", "Service": service});
+        fixture.register(node).expect("a valid registration");
+    }
+    for status in [MemberStatus::Alive, MemberStatus::Failed, MemberStatus::Left] {
+        assert_eq!(settle(&mut fixture, &[member(2, "node", status), member(3, "node", status)]), 0, "{status:?}");
+    }
+}
+
+#[test]
 fn members_of_other_datacenters_and_programs_are_ignored() {
     let mut fixture = Fixture::new();
     let mut elsewhere = member(1, "consul", MemberStatus::Alive);

@@ -150,3 +150,42 @@ fn a_refusal_does_not_confirm_the_values_of_a_node() {
         assert_eq!((right.status, right.text()), (403, wrong.text()));
     }
 }
+
+#[test]
+fn a_query_template_needs_the_permission_for_all_its_names() {
+    let agent = Guarded::start();
+    let template = json!({"Name": "Pay", "Template": {"Type": "name_prefix_match"}, "Service": {"Service": "web"}});
+    for (rules, status) in [
+        (r#"query "pay" { policy = "write" }"#, 403),
+        (r#"query_prefix "" { policy = "write" } query_prefix "pay-" { policy = "deny" }"#, 403),
+        (r#"query_prefix "pay" { policy = "write" }"#, 200),
+    ] {
+        assert_eq!(agent.call("POST", "query", &agent.token(rules), &template).status, status, "{rules}");
+    }
+}
+
+#[test]
+fn a_hidden_session_does_not_reveal_its_time_to_live() {
+    let agent = Guarded::start();
+    let session = agent.manage("PUT", "session/create", &json!({"TTL": "1h", "Checks": []}));
+    let response =
+        agent.call("GET", &format!("session/info/{}", session["ID"].as_str().expect("an ID")), "", &Value::Null);
+    assert_eq!((response.json(), response.header("x-concord-session-ttl")), (json!([]), None));
+}
+
+#[test]
+fn the_password_in_the_url_of_an_auth_method_is_hidden() {
+    let agent = Guarded::start();
+    let signer = tests::jwt::Signer::new();
+    let keys = signer.key_set();
+    let issuer = tests::https::HttpsServer::start(move |_| (200, keys.clone()));
+    let url = issuer.url().replace("://", "://user:PASSWORD@");
+    let method =
+        |ca: &str| json!({"Name": "j", "Type": "jwt", "Config": {"JWKSURL": format!("{url}/keys"), "JWKSCACert": ca}});
+    let failed = agent.call("PUT", "acl/auth-method", &agent.token(r#"acl = "write""#), &method("")).text();
+    agent.manage("PUT", "acl/auth-method", &method(issuer.ca()));
+    let shown = agent.call("GET", "acl/auth-method/j", &agent.token(r#"acl = "read""#), &Value::Null).text();
+    for text in [failed, shown] {
+        assert!(text.contains("user:") && !text.contains("PASSWORD"), "{text}");
+    }
+}
