@@ -5,6 +5,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, ListParams};
 use model::Token;
+use operator_access::Trust;
 use operator_api::names::{Names, PORT_HTTP};
 use thiserror::Error;
 use tokio::sync::OnceCell;
@@ -32,13 +33,14 @@ pub enum ConnectError {
 pub struct LazyClient<'a> {
     kube: &'a kube::Client,
     names: &'a Names,
+    response_limit: Option<usize>,
     client: OnceCell<client::Client>,
 }
 
 impl<'a> LazyClient<'a> {
     /// Creates a client without sending requests.
-    pub fn new(kube: &'a kube::Client, names: &'a Names) -> Self {
-        Self { kube, names, client: OnceCell::new() }
+    pub fn new(kube: &'a kube::Client, names: &'a Names, trust: &Trust) -> Self {
+        Self { kube, names, response_limit: response_limit(trust, &names.namespace), client: OnceCell::new() }
     }
 
     /// Returns the client.
@@ -46,7 +48,8 @@ impl<'a> LazyClient<'a> {
     /// # Errors
     /// See [`connect`]. The next call tries again.
     pub async fn get(&self) -> Result<&client::Client, ConnectError> {
-        self.client.get_or_try_init(|| connect(self.kube, self.names)).await
+        let connected = async || Ok(connect(self.kube, self.names).await?.with_response_limit(self.response_limit));
+        self.client.get_or_try_init(connected).await
     }
 }
 
@@ -62,13 +65,24 @@ pub async fn connect(kube: &kube::Client, names: &Names) -> Result<client::Clien
     Ok(client_of(&address, &management_token(kube, names).await?)?)
 }
 
-/// Returns a client for the agent at an IP address.
+/// Maximum size of a response, except for the data of clusters in trusted namespaces. The author of a cluster chooses the
+/// program that responds, and parsed JSON can need 40 times its size in memory.
+pub const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
+
+/// Returns the maximum size of a response from a cluster in a namespace; `None` if the namespace is trusted.
+#[must_use]
+pub fn response_limit(trust: &Trust, namespace: &str) -> Option<usize> {
+    (!trust.includes(namespace)).then_some(RESPONSE_BYTES_MAX)
+}
+
+/// Returns a client for the agent at an IP address, with a limit of [`RESPONSE_BYTES_MAX`].
 ///
 /// # Errors
 /// Fails when the token contains characters that are invalid in a header.
 pub fn client_of(address: &str, token: &Token) -> Result<client::Client, client::AddressError> {
     let address = model::host_and_port(address, PORT_HTTP);
-    client::Client::new(&format!("http://{address}"))?.with_timeout(RESPONSE_MAX).with_token(token)
+    let client = client::Client::new(&format!("http://{address}"))?.with_response_limit(Some(RESPONSE_BYTES_MAX));
+    client.with_timeout(RESPONSE_MAX).with_token(token)
 }
 
 /// Returns the management token; empty if ACLs are disabled.

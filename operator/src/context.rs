@@ -48,7 +48,7 @@ pub struct Context {
     pub has_monitors: bool,
     /// Objects that were applied.
     pub applied: Applied,
-    trust: Trust,
+    pub(crate) trust: Trust,
     clusters: Store<ConsulCluster>,
     recorder: Recorder,
     times: Mutex<HashMap<String, Instant>>,

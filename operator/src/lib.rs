@@ -31,6 +31,7 @@ pub mod node_data;
 pub mod operation;
 pub mod outside_callers;
 pub mod ownership;
+pub mod readable;
 pub mod reconcile;
 pub mod removed_nodes;
 pub mod resources;

@@ -197,7 +197,7 @@ async fn run(options: Options) -> Result<()> {
     let defaults = Defaults { image: image(options.image)?, version: env!("CARGO_PKG_VERSION").to_owned() };
     let trust = Trust::parse(&options.trusted, options.lease_namespace.as_deref());
     let trust = trust.map_err(anyhow::Error::msg).context("--trusted-namespaces")?;
-    let client = connect().await?;
+    let client = operator::readable::client(connect().await?);
     shutdown::listen().context("cannot listen for signals")?;
     let metrics = Arc::new(Metrics::default());
     let scope = Scope { namespace: options.namespace, defaults, trust };

@@ -25,7 +25,7 @@ use sidecar_injector::tokens::{self, AclServers};
 use thiserror::Error;
 use tokio::sync::mpsc;
 
-use crate::connect::{ConnectError, connect};
+use crate::connect::{ConnectError, connect, response_limit};
 use crate::mesh_services::{self, PodWarnings};
 use crate::node_access::{AccessError, IssuerCache, NodeAccess};
 use crate::outside_callers;
@@ -194,7 +194,9 @@ async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::
 /// certificate of a service before the first pod of this service is registered there, and until the last one is deregistered.
 async fn synchronize(context: &Context, cluster: &ConsulCluster, is_enabled: bool) -> Result<(), MeshError> {
     let kube = &context.resources.client;
-    let consul = connect(kube, &Names::of(cluster)).await?;
+    let names = Names::of(cluster);
+    let consul =
+        connect(kube, &names).await?.with_response_limit(response_limit(&context.resources.trust, &names.namespace));
     let mut desired = if is_enabled { desired(context, cluster).await? } else { Desired::default() };
     if !cluster.spec.mesh.cni.enabled {
         // The node proxies remove their network plugin.
@@ -205,7 +207,7 @@ async fn synchronize(context: &Context, cluster: &ConsulCluster, is_enabled: boo
     let has_logins = is_enabled && cluster.spec.acl.enabled;
     // Nodes without services have a policy too, so that their proxies can log in.
     let all = context.pods();
-    let nodes = proxies(&Names::of(cluster), &all).filter_map(|proxy| proxy.spec.as_ref()?.node_name.clone());
+    let nodes = proxies(&names, &all).filter_map(|proxy| proxy.spec.as_ref()?.node_name.clone());
     let mut after: NodeServices = nodes.map(|node| (node, BTreeSet::new())).collect();
     add_services(&mut after, &desired.instances);
     let mut before = after.clone();

@@ -70,7 +70,7 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
     outcome.certificates_expire = stored.expires;
     let token = &stored.material.management;
     let mut observed = Box::pin(fetch(&context.client, &context.ids, &names, token)).await?;
-    let consul = LazyClient::new(&context.client, &names);
+    let consul = LazyClient::new(&context.client, &names, &context.trust);
     let mut decided = Plan { memory: memory.clone(), ..Plan::default() };
     if outcome.problems.is_empty() {
         release(context, cluster).await?;

@@ -54,6 +54,8 @@ const CASES: &[Case] = &[
     ("a_tenant_affects_only_its_namespace", tenants::confined),
     ("a_team_declares_only_its_own_services", tenants::teams),
     ("an_author_needs_the_permissions_that_a_resource_uses", tenants::authors),
+    ("an_unreadable_resource_affects_only_itself", tenants::unreadable),
+    ("an_intention_is_deleted_in_any_spelling", tenants::spelling),
     ("two_resources_do_not_rewrite_one_object", declared::conflict),
     ("operations_are_done_once_and_recorded", operations::one_shots),
     ("a_lost_server_is_removed_and_leaves", operations::lost_server),

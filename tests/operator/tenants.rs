@@ -252,3 +252,44 @@ pub fn authors(world: &World) {
         world.delete(path);
     }
 }
+
+/// Stores resources that the API server accepts and the operator cannot parse.
+pub fn unreadable(world: &World) {
+    let namespace = world.namespace("unreadable");
+    let entry = |name: &str, entry: Value| json!({"kind": "service-defaults", "name": name, "entry": entry});
+    // This client can still parse it in a response, but the operator cannot parse it in a list.
+    let deep = (0..124).fold(json!(1), |value, _| json!({"a": value}));
+    let mut object = resource(&namespace, "ConsulConfigEntry", "deep", &entry("deep", deep));
+    object["spec"]["cluster"] = json!({"name": "none"});
+    let _ = world.call("POST", &World::path(&object), Some(&object));
+    let spec = json!({"action": "TransferLeader", "ttlSecondsAfterFinished": i64::MAX});
+    let operation = world.ours(&namespace, "ConsulOperation", "large", spec);
+    world.restart_operator();
+    let readable = world.ours(&namespace, "ConsulConfigEntry", "readable", entry("readable", json!({})));
+    world.wait_for(&readable, "Ready", "Synced");
+    let spec = json!({"cluster": {"name": "none"}, "action": "TransferLeader"});
+    let other = world.ours(&namespace, "ConsulOperation", "readable", spec);
+    eventually("the status of another operation", TIMEOUT, || {
+        let found = world.call("GET", &other, None)?;
+        if found["status"].is_null() { Err(found.to_string()) } else { Ok(()) }
+    });
+    let _ = world.call("DELETE", &format!("{}/deep", World::path(&object)), None);
+    for path in [readable, operation, other] {
+        world.delete(&path);
+    }
+}
+
+/// Declares an intention whose destination Consul knows in another spelling.
+pub fn spelling(world: &World) {
+    let namespace = world.namespace("spelling");
+    let paths = [("first", "spelled"), ("second", "SPELLED")].map(|(source, destination)| {
+        let spec = json!({"source": source, "destination": destination, "action": "allow"});
+        let path = world.ours(&namespace, "ConsulIntention", source, spec);
+        world.wait_for(&path, "Ready", "Synced");
+        path
+    });
+    for path in paths.iter().rev() {
+        world.delete(path);
+    }
+    world.wait_for_consul("/v1/connect/intentions", |list| !list.text().to_lowercase().contains("spelled"));
+}

@@ -140,6 +140,7 @@ pub struct Client {
     headers: http::HeaderMap,
     token: Option<SharedToken>,
     timeout: Duration,
+    response_bytes_max: usize,
     proxies: Option<&'static Proxies>,
 }
 
@@ -203,7 +204,14 @@ impl Client {
         }
         let shared = Shared { authority: authority.to_owned(), prefix, way, idle: Mutex::new(Vec::new()) };
         let headers = http::HeaderMap::new();
-        Ok(Self { shared: Arc::new(shared), headers, token: None, timeout: TIMEOUT_DEFAULT, proxies: None })
+        Ok(Self {
+            shared: Arc::new(shared),
+            headers,
+            token: None,
+            timeout: TIMEOUT_DEFAULT,
+            response_bytes_max: BODY_SIZE_MAX,
+            proxies: None,
+        })
     }
 
     /// Uses these proxies. By default, the client connects directly.
@@ -238,6 +246,13 @@ impl Client {
         let key = http::HeaderName::from_bytes(name.as_bytes()).map_err(|_| wrong())?;
         self.headers.insert(key, http::HeaderValue::from_str(value).map_err(|_| wrong())?);
         Ok(self)
+    }
+
+    /// Sets the maximum size of a response, in bytes; `None` for the default.
+    #[must_use]
+    pub fn with_response_limit(mut self, bytes: Option<usize>) -> Self {
+        self.response_bytes_max = bytes.unwrap_or(BODY_SIZE_MAX);
+        self
     }
 
     /// Sets the request timeout. For blocking queries, the wait time is added.
@@ -471,8 +486,9 @@ impl Call<'_> {
             if let Some(data) = frame.data_ref() {
                 bytes.extend_from_slice(data);
             }
-            if bytes.len() > BODY_SIZE_MAX {
-                return Err(self.broken(&format!("the response is larger than {BODY_SIZE_MAX} bytes")));
+            let max = self.client.response_bytes_max;
+            if bytes.len() > max {
+                return Err(self.broken(&format!("the response is larger than {max} bytes")));
             }
         }
         Ok(bytes.freeze())

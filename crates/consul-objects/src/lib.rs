@@ -171,8 +171,15 @@ pub async fn read(consul: &Client, location: &ObjectLocation) -> Result<Option<L
         ObjectLocation::Entry { kind, name } => consul.document(&["config", kind, name], &[], &options).await,
         ObjectLocation::Intention { source, destination } => {
             let all = consul.document(&["connect", "intentions"], &[], &options).await?;
-            let fits = |it: &&Json| it["SourceName"] == **source && it["DestinationName"] == **destination;
-            Ok(all.as_array().and_then(|all| all.iter().find(fits)).cloned().unwrap_or_default())
+            let has =
+                |it: &Json, field: &str, name: &str| it[field].as_str().is_some_and(|it| model::same_name(it, name));
+            let fits = |it: &&Json| has(it, "SourceName", source) && has(it, "DestinationName", destination);
+            let mut found = all.as_array().and_then(|all| all.iter().find(fits)).cloned();
+            // Names ignore case, and Consul keeps the spelling that it got first.
+            if let Some(found) = &mut found {
+                (found["SourceName"], found["DestinationName"]) = (source.as_str().into(), destination.as_str().into());
+            }
+            Ok(found.unwrap_or_default())
         }
     };
     let document = match found {

@@ -262,7 +262,8 @@ impl Helper {
         let known = self.namespaces().get(pod).map(File::try_clone).transpose()?;
         let Some(namespace) = known.map_or_else(|| find(pod), |known| Ok(Some(known)))? else { return Ok(false) };
         setns(&namespace, CloneFlags::CLONE_NEWNET)?;
-        if listeners_at(OUTBOUND_PORT)? > 0 {
+        // If the pod has never joined, a listener belongs to one of its programs.
+        if netfilter::was_served()? && listeners_at(OUTBOUND_PORT)? > 0 {
             return Err(io::Error::other("a proxy still serves the pod"));
         }
         netfilter::accept_all().map(|()| true)

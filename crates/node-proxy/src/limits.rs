@@ -59,7 +59,7 @@ pub const PROXY_ABSENCE_MAX: Duration = Duration::from_secs(300);
 pub const PLUGIN_PAUSE: Duration = Duration::from_millis(100);
 
 /// Interval for checking that the network plugin is still configured.
-pub const PLUGIN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+pub const PLUGIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time for which a request of the network plugin waits for the registration of its pod in the catalog.
 pub const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -340,6 +340,11 @@ pub(crate) fn reserves_ttl(family: Family) -> io::Result<bool> {
     has_chain(family, POSTROUTING)
 }
 
+/// Returns whether a proxy has ever served the namespace of this thread.
+pub(crate) fn was_served() -> io::Result<bool> {
+    has_chain(Family::V4, REPLIES)
+}
+
 fn has_chain(family: Family, name: &str) -> io::Result<bool> {
     let socket = open()?;
     let names = [text(1, TABLE), text(3, name)].concat();

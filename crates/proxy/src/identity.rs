@@ -1,8 +1,9 @@
 //! A service that this program represents in the mesh: its certificate, and the decisions about its callers.
 
 use std::io::ErrorKind;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
+use budget::{NewcomerLimits, Newcomers};
 use client::Client;
 use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -17,9 +18,14 @@ use crate::central::CentralConfig;
 use crate::certificates::{Certificates, Tls, peer};
 use crate::instances::Instance;
 use crate::intentions::{Admission, Intentions};
-use crate::limits::HANDSHAKE_TIMEOUT;
+use crate::limits::{HANDSHAKE_TIMEOUT, HANDSHAKES_MAX};
 use crate::protections::{Permit, Protections};
 use crate::tunnel::tune;
+
+/// Pending handshakes of all services of this process.
+static HANDSHAKES: LazyLock<Arc<Newcomers>> = LazyLock::new(|| {
+    Newcomers::new(NewcomerLimits { per_address: HANDSHAKES_MAX, total: HANDSHAKES_MAX, time: HANDSHAKE_TIMEOUT })
+});
 
 /// A service of the mesh. It is kept current until it is dropped.
 pub struct Identity {
@@ -97,14 +103,22 @@ impl Identity {
     /// Fails when the caller is not verified, or no intention allows the connection.
     pub async fn accept(&self, stream: TcpStream) -> Result<Accepted, Refusal> {
         tune(&stream).map_err(|error| Refusal::Failed(error.to_string()))?;
-        let tls = self.tls().await.map_err(Refusal::Failed)?;
-        let config = tls.server.clone().map_err(Refusal::Failed)?;
-        let accepted = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(stream)).await;
+        let address = stream.peer_addr().map_err(|_| Refusal::Closed)?;
+        let newcomer = HANDSHAKES.admit(address.ip());
+        let handshake = async {
+            let tls = self.tls().await?;
+            let accepted = TlsAcceptor::from(tls.server.clone()?).accept(stream).await;
+            Ok((tls, accepted))
+        };
+        let (tls, accepted) = tokio::select! {
+            done = handshake => done.map_err(Refusal::Failed)?,
+            () = newcomer.dismissed() => return Err(Refusal::Failed("the TLS handshake timed out, or too many are pending".to_owned())),
+        };
+        drop(newcomer);
         let stream = match accepted {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(error)) if error.kind() == ErrorKind::UnexpectedEof => return Err(Refusal::Closed),
-            Ok(Err(error)) => return Err(Refusal::Failed(format!("TLS: {error}"))),
-            Err(_) => return Err(Refusal::Failed("the TLS handshake timed out".to_owned())),
+            Ok(stream) => stream,
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Err(Refusal::Closed),
+            Err(error) => return Err(Refusal::Failed(format!("TLS: {error}"))),
         };
         let connection = stream.get_ref().1;
         let caller = peer(connection.peer_certificates()).map_err(Refusal::Failed)?;

@@ -149,10 +149,9 @@ impl RaftNode {
             if let Some(id) = stored.await.map_err(|error| StartError::Raft(error.to_string()))? {
                 cluster.join(id).map_err(|error| StartError::Raft(error.to_string()))?;
             }
-            let last_contact = Arc::new(LastContact::default());
-            let (contact, surveyed) = (last_contact.clone(), survey.clone());
             let inbound =
-                Inbound::new(raft.clone(), snapshots.clone(), contact, rejoin.clone(), log.clone(), surveyed, cluster);
+                Inbound::new(raft.clone(), snapshots.clone(), rejoin.clone(), log.clone(), survey.clone(), cluster);
+            let last_contact = inbound.last_contact.clone();
             let (timeouts, contact) = (Timeouts::new(settings.multiplier), last_contact.clone());
             tokio::spawn(super::elections::run(raft.clone(), timeouts, contact, rejoin.clone(), log.clone()));
             let (sender, leadership) = Leadership::channel();

@@ -162,7 +162,7 @@ impl Router {
                 return;
             }
         }
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 
     /// Returns a server for requests that a client must send to a specific server.

@@ -55,6 +55,8 @@ pub enum Object {
     ConfigEntry(EntryKind, String),
     /// Extension, raw Envoy configuration or path of a file, which runs code or overwrites data on the machine of a proxy.
     ProxyCode,
+    /// Registration of a Kubernetes pod in the mesh. Node proxies route and filter the traffic of all pods by it.
+    MeshPod,
     /// Service that is not changed, but whose data the written object reveals.
     RevealedService(ServiceName),
     /// Like [`Self::RevealedService`], for a node.
@@ -114,6 +116,9 @@ impl WriteSet {
         // A proxy can take over the checks of the instance behind it.
         if let Some(behind) = service.proxy.get("DestinationServiceID").and_then(Json::as_str) {
             self.change_service(contents, behind);
+        }
+        if service.meta.as_ref().is_some_and(|meta| meta.contains_key(model::mesh_pod::POD_UID)) {
+            self.insert(Object::MeshPod);
         }
         if contains_code(&service.proxy) {
             self.insert(Object::ProxyCode);

@@ -57,7 +57,9 @@ pub async fn connect(
         Some(name) => server_address(kube, namespace, name).await?,
         None => cluster.address.clone().unwrap_or_default(),
     };
-    let mut consul = Client::new(&address)?.with_timeout(CALL_MAX);
+    let mut consul = Client::new(&address)?
+        .with_timeout(CALL_MAX)
+        .with_response_limit(crate::connect::response_limit(&resources.trust, namespace));
     if let Some((source, is_optional)) = cluster.token_source() {
         let secrets: Api<Secret> = Api::namespaced(kube.clone(), namespace);
         let secret = secrets.get_opt(&source.name).await?;

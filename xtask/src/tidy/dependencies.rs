@@ -148,7 +148,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("rpc", &["backend", "budget", "client", "config", "connect-ca", "model", "server", "telemetry"]),
     ("backend", &["acl", "bounded-cache", "config", "connect-ca", "model", "server", "stored-file", "telemetry"]),
     ("load", &["xds"]),
-    ("proxy", &["client", "connect-ca", "model"]),
+    ("proxy", &["budget", "client", "connect-ca", "model"]),
     ("server", &["acl", "bounded-cache", "connect-ca", "filter", "jwt", "lenient", "model", "state"]),
     ("xds", &["connect-ca", "model"]),
     ("archive", &["config", "model", "state"]),

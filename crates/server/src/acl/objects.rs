@@ -43,6 +43,10 @@ pub fn authorize(caller: &Caller, objects: &WriteSet) -> Result<(), RequestError
             );
             error
         }),
+        Object::MeshPod => caller.require(Mesh, "", Write).map_err(|mut error| {
+            error.message.push_str(" (needed for the metadata of a Kubernetes pod in the mesh)");
+            error
+        }),
         Object::RevealedService(service) => caller.require(Service, &**service, Read),
         Object::RevealedNode(node) => caller.require(Node, &**node, Read),
         Object::UsedId | Object::FreeId => Ok(()),

@@ -599,3 +599,19 @@ fn a_node_proxy_logs_in_for_the_services_of_its_node() {
     proxy.terminate();
     assert_eq!(logins(&server), [""; 0], "it logs out");
 }
+
+#[test]
+fn a_pod_that_uses_the_port_of_the_proxy_accepts_callers_again_when_it_leaves() {
+    let [node, _web, api] = node_with_pods();
+    serve(&api, 8080);
+    let _taken = api.inside(|| TcpListener::bind("0.0.0.0:15001").expect("a free port"));
+    let mesh = RefusingNode::start(&node);
+    mesh.list("kubernetes-mesh-members", &["shop"]);
+    let meta = json!({"concord-k8s-node": "node", "concord-pod-uid": api.uid, "external-k8s-ns": "shop"});
+    register_proxy(&mesh.agent, &api, "api", 15008, &meta);
+    let _proxy = mesh.start_proxy();
+    wait_until_accepted(&node, "10.88.0.3:8080", false);
+    mesh.list("kubernetes-mesh-members", &[]);
+    put(&mesh.agent, "/v1/catalog/deregister", &json!({"Node": "kubernetes", "ServiceID": api.uid}));
+    wait_until_accepted(&node, "10.88.0.3:8080", true);
+}

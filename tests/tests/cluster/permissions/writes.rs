@@ -189,3 +189,18 @@ fn the_password_in_the_url_of_an_auth_method_is_hidden() {
         assert!(text.contains("user:") && !text.contains("PASSWORD"), "{text}");
     }
 }
+
+#[test]
+fn a_service_cannot_describe_a_pod_to_the_node_proxies() {
+    let agent = Guarded::start();
+    let meta = json!({"concord-pod-uid": "of-a-victim", "concord-plaintext-ports": "*"});
+    let proxy = json!({"Kind": "connect-proxy", "Port": 1, "Proxy": {"DestinationServiceName": "web"}, "Meta": meta});
+    let token = agent.token(WRITE_WEB);
+    refuses_service(&agent, &token, proxy, "'mesh:write'");
+    agent.refuses(
+        AGENT,
+        &token,
+        &json!({"Name": "web", "Meta": meta, "Connect": {"SidecarService": {}}}),
+        "'mesh:write'",
+    );
+}

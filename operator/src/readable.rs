@@ -1,0 +1,167 @@
+//! Omits the resources that the operator cannot parse from lists and watches.
+//!
+//! The API server accepts values that the Rust types reject, such as deeply nested JSON. A list is parsed as a whole, so
+//! one such resource would stop the controller of its kind in all namespaces.
+
+use bytes::{Bytes, BytesMut};
+use futures::StreamExt as _;
+use http::{Method, Request, Response};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use kube::Client;
+use kube::client::Body;
+use kube::core::WatchEvent;
+use operator_api::backup::{ConsulBackup, ConsulBackupSchedule, ConsulRestore};
+use operator_api::catalog_sync::ConsulCatalogSync;
+use operator_api::operation::ConsulOperation;
+use operator_api::{
+    ConsulACLAuthMethod, ConsulACLBindingRule, ConsulACLPolicy, ConsulACLRole, ConsulACLToken, ConsulCluster,
+    ConsulConfigEntry, ConsulIntention, ConsulKV,
+};
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+/// Parsers of one kind of resource.
+#[derive(Clone, Copy)]
+struct Parsers {
+    /// Parses a resource, at the depth that it has in a list.
+    item: fn(&[u8]) -> serde_json::Result<()>,
+    /// Parses a line of a watch.
+    event: fn(&[u8]) -> serde_json::Result<()>,
+}
+
+fn entry<K: kube::Resource<DynamicType = ()> + DeserializeOwned>() -> (String, Parsers) {
+    let item = |json: &[u8]| serde_json::from_slice::<[[K; 1]; 1]>(&[b"[[", json, b"]]"].concat()).map(drop);
+    let event = |line: &[u8]| serde_json::from_slice::<WatchEvent<K>>(line).map(drop);
+    (K::plural(&()).into_owned(), Parsers { item, event })
+}
+
+/// Returns the parsers for the path of a list; `None` for other paths.
+fn parsers_of(path: &str) -> Option<Parsers> {
+    let segments: Vec<&str> = path.strip_prefix("/apis/concord.dev/")?.split('/').collect();
+    let ([_, plural] | [_, "namespaces", _, plural]) = segments[..] else { return None };
+    let all = [
+        entry::<ConsulACLAuthMethod>(),
+        entry::<ConsulACLBindingRule>(),
+        entry::<ConsulACLPolicy>(),
+        entry::<ConsulACLRole>(),
+        entry::<ConsulACLToken>(),
+        entry::<ConsulBackup>(),
+        entry::<ConsulBackupSchedule>(),
+        entry::<ConsulCatalogSync>(),
+        entry::<ConsulCluster>(),
+        entry::<ConsulConfigEntry>(),
+        entry::<ConsulIntention>(),
+        entry::<ConsulKV>(),
+        entry::<ConsulOperation>(),
+        entry::<ConsulRestore>(),
+    ];
+    all.into_iter().find(|(name, _)| name == plural).map(|(_, parsers)| parsers)
+}
+
+/// Returns a client whose lists and watches contain only resources that can be parsed. The log names the others.
+#[must_use]
+pub fn client(inner: Client) -> Client {
+    let namespace = inner.default_namespace().to_owned();
+    Client::new(tower::service_fn(move |request| send(inner.clone(), request)), namespace)
+}
+
+async fn send(client: Client, request: Request<Body>) -> kube::Result<Response<UnsyncBoxBody<Bytes, kube::Error>>> {
+    let parsers = parsers_of(request.uri().path()).filter(|_| request.method() == Method::GET);
+    let is_watch = request.uri().query().is_some_and(|query| query.split('&').any(|it| it == "watch=true"));
+    let (mut head, body) = client.send(request).await?.into_parts();
+    let Some(parsers) = parsers.filter(|_| head.status.is_success()) else {
+        return Ok(Response::from_parts(head, body.boxed_unsync()));
+    };
+    head.headers.remove(http::header::CONTENT_LENGTH);
+    let body = if is_watch {
+        let mut pending = BytesMut::new();
+        let lines = body.into_data_stream().map(move |chunk| {
+            pending.extend_from_slice(&chunk?);
+            Ok(hyper::body::Frame::data(readable_events(&mut pending, parsers)))
+        });
+        StreamBody::new(lines).boxed_unsync()
+    } else {
+        let list = body.collect_bytes().await?;
+        Full::new(readable_items(&list, parsers).map_or(list, Bytes::from))
+            .map_err(|never| match never {})
+            .boxed_unsync()
+    };
+    Ok(Response::from_parts(head, body))
+}
+
+/// Removes the complete lines of a watch from a buffer, and returns the readable ones.
+fn readable_events(pending: &mut BytesMut, parsers: Parsers) -> Bytes {
+    let complete = pending.split_to(pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
+    let lines = complete.split_inclusive(|byte| *byte == b'\n');
+    lines.filter(|line| is_readable(line, parsers.event)).collect::<Vec<_>>().concat().into()
+}
+
+/// Returns a list with its readable items; `None` if it is no list. The items are only skipped over here, which has no
+/// limit of depth.
+fn readable_items(list: &[u8], parsers: Parsers) -> Option<Vec<u8>> {
+    const START: &[u8] = b"\"items\":[";
+    let (head, mut rest) = list.split_at(list.windows(START.len()).position(|it| it == START)? + START.len());
+    let mut items = Vec::new();
+    while !rest.starts_with(b"]") {
+        let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<IgnoredAny>();
+        values.next()?.ok()?;
+        let (item, after) = rest.split_at(values.byte_offset());
+        items.extend(is_readable(item, parsers.item).then_some(item));
+        rest = after.strip_prefix(b",").unwrap_or(after);
+    }
+    Some([head, &items.join(&b','), rest].concat())
+}
+
+fn is_readable(json: &[u8], parse: fn(&[u8]) -> serde_json::Result<()>) -> bool {
+    /// Resource, or an event with one.
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Named {
+        kind: String,
+        metadata: Name,
+        object: Option<Box<Named>>,
+    }
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Name {
+        namespace: String,
+        name: String,
+    }
+    let Err(error) = parse(json) else { return true };
+    let mut named: Named = serde_json::from_slice(json).unwrap_or_default();
+    let Named { kind, metadata: Name { namespace, name }, .. } = named.object.take().map_or(named, |object| *object);
+    tracing::warn!("ignoring the {kind} {namespace}/{name}, which cannot be read: {error}; correct or delete it");
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_resource_has_parsers() {
+        for definition in operator_api::crds::all() {
+            let path = format!("/apis/concord.dev/v1alpha1/namespaces/a/{}", definition.spec.names.plural);
+            assert!(parsers_of(&path).is_some() && parsers_of(&format!("{path}/name")).is_none(), "{path}");
+        }
+    }
+
+    #[test]
+    fn unreadable_resources_are_omitted() {
+        let (_, parsers) = entry::<ConsulCluster>();
+        let cluster = |depth: usize| {
+            let value = format!("{}1{}", r#"{"a":"#.repeat(depth), "}".repeat(depth));
+            format!(r#"{{"metadata":{{"name":"c"}},"spec":{{"server":{{"extraConfig":{value}}}}}}}"#)
+        };
+        let (good, bad) = (cluster(1), cluster(200));
+        let list = |items: &[&str]| format!(r#"{{"items":[{}],"metadata":{{}}}}"#, items.join(",")).into_bytes();
+        assert_eq!(readable_items(&list(&[&bad, &good, &bad, &good]), parsers), Some(list(&[&good, &good])));
+        assert_eq!(readable_items(&list(&[]), parsers), Some(list(&[])));
+
+        let event = |object: &str| format!("{{\"type\":\"ADDED\",\"object\":{object}}}\n");
+        let mut pending = BytesMut::from(&*format!("{}{}{{", event(&bad), event(&good)));
+        assert_eq!(readable_events(&mut pending, parsers), event(&good));
+        assert_eq!(pending, "{");
+    }
+}
