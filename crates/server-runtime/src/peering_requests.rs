@@ -144,7 +144,7 @@ impl Server {
         if !known.state.is_over() {
             return Ok(Arc::clone(known));
         }
-        self.peer_contacts.notified.send_modify(|ids| drop(ids.insert(known.id.clone())));
+        self.peer_contacts.notified.send_if_modified(|ids| ids.insert(known.id.clone()));
         Err(PeerReply::Terminated)
     }
 

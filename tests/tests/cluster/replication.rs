@@ -210,7 +210,7 @@ fn a_rebuilt_source_deletes_nothing_until_it_is_accepted() {
     assert!(!copy.command(&["operator", "replication", "-accept-source=dc1"]).status.success());
 
     rebuild(&mut source);
-    copy.output_of(&["operator", "replication", "-accept-source=dc1"]);
+    assert_eq!(copy.output_of(&["operator", "replication", "-accept-source=dc1"]), "Success\n");
     until_all(404);
 }
 
