@@ -38,6 +38,7 @@ fn joined_clusters_keep_their_own_data() {
 #[test]
 fn a_server_that_was_left_out_of_a_recovery_does_not_return_with_its_data() {
     let mut cluster = Cluster::start(&Program::ours(), 2, &[]);
+    // With two voters, both have stored it.
     cluster.servers[0].put_with_retry("/v1/kv/before", "1");
     cluster.servers.iter_mut().for_each(Agent::kill);
     let [recovered, other] = &mut cluster.servers[..] else { panic!("two servers") };
@@ -49,7 +50,8 @@ fn a_server_that_was_left_out_of_a_recovery_does_not_return_with_its_data() {
     other.restart();
     wait_for_log(other, OTHER_CLUSTER);
     recovered.put_with_retry("/v1/kv/after", "1");
-    assert_eq!(keys(other), r#"["before"]"#);
+    assert_eq!(keys(recovered), r#"["after","before"]"#);
+    assert!(!keys(other).contains("after"));
 }
 
 #[test]

@@ -188,6 +188,7 @@ fn a_rebuilt_source_deletes_nothing_until_it_is_accepted() {
     let rebuild = |source: &mut Agent| {
         source.kill();
         std::fs::remove_dir_all(source.data_dir().join("raft")).expect("the directory is removed");
+        std::fs::remove_file(source.data_dir().join("raft.receipt")).expect("the file is removed");
         source.restart();
         source.wait_for_leader();
         source.put(&format!("/v1/agent/join/{}?wan=1", copy.address()), "");

@@ -19,7 +19,7 @@ pub(super) enum StreamPurpose {
     /// Request for the state of this node, before a join through it.
     Survey(SocketAddr),
     /// Ping of the address at which the pool knows this node, before a join through `to`.
-    PingTwin { to: SocketAddr, twin: SocketAddr, seq: u32 },
+    PingTwin { to: Option<SocketAddr>, twin: SocketAddr, seq: u32 },
     /// Periodic state exchange.
     PushPull,
     /// TCP ping of a probe.
@@ -95,11 +95,17 @@ impl GossipCore {
             (StreamPurpose::PingTwin { twin, seq, .. }, Ok(Frame::Message(Message::Ack(ack)))) if ack.seq == seq => {
                 self.on_original_found(stream, twin);
             }
-            (StreamPurpose::PingTwin { to, .. }, _) => self.announce_to(stream, to),
+            (StreamPurpose::PingTwin { to: Some(to), .. }, _) => self.announce_to(stream, to),
+            (StreamPurpose::PingTwin { to: None, twin, .. }, _) => {
+                let reason = format!("the pool has another agent with this node ID at {twin}, or rejects this agent");
+                self.out.push(Output::Joined { stream, result: Err(reason) });
+            }
             (_, Ok(Frame::PushPull(state))) => {
                 if let Some(rejection_reason) = self.state_rejection_reason(&state) {
                     self.warn_about_peer(&rejection_reason);
-                    if purpose != StreamPurpose::PushPull {
+                    // A clone with another name is rejected for its ID.
+                    let is_clone = matches!(purpose, StreamPurpose::Survey(_)) && self.ping_twin(stream, None, &state);
+                    if purpose != StreamPurpose::PushPull && !is_clone {
                         self.out.push(Output::Joined { stream, result: Err(rejection_reason) });
                     }
                     return;

@@ -31,9 +31,16 @@ impl GossipCore {
         self.connect_as(stream, to, empty.encode(), self.now + self.timing.stream_timeout, StreamPurpose::Survey(to));
     }
 
-    /// Continues a join after the survey. If the pool knows the ID of this node at another address, it has either moved or is a
-    /// clone, which a ping to that address decides.
+    /// Continues a join after the survey.
     pub(super) fn on_survey(&mut self, stream: StreamId, to: SocketAddr, state: &PushPull) {
+        if !self.ping_twin(stream, Some(to), state) {
+            self.announce_to(stream, to);
+        }
+    }
+
+    /// Pings the node that has the ID of this one at another address, and returns whether there is one. This node has either
+    /// moved from there or is a clone. Without a response, the join continues with `to`, or fails.
+    pub(super) fn ping_twin(&mut self, stream: StreamId, to: Option<SocketAddr>, state: &PushPull) -> bool {
         let me = self.me();
         let is_twin = |report: &&NodeReport| {
             let has_same_id = |tags: Tags| tags.get("id").is_some() && tags.get("id") == me.tags.get("id");
@@ -43,13 +50,14 @@ impl GossipCore {
         };
         let twin = state.nodes.iter().find(is_twin).map(|report| &report.alive);
         let Some(twin) = twin.filter(|twin| !self.has_live_peers() && self.allows(twin.addr.ip())) else {
-            return self.announce_to(stream, to);
+            return false;
         };
         let (twin, node) = (twin.addr, twin.node.clone());
         let seq = self.rng.random();
         let ping = Frame::Message(Message::Ping(Ping { seq, node }));
         let purpose = StreamPurpose::PingTwin { to, twin, seq };
         self.connect_as(stream, twin, ping.encode(), self.now + self.timing.probe_timeout, purpose);
+        true
     }
 
     /// Returns whether a ping is this node's own, because its former address still leads to it.
