@@ -58,6 +58,24 @@ fn a_sidecar_reaches_its_agent_through_a_relative_socket() {
 }
 
 #[test]
+fn a_server_shows_its_configured_certificate_unless_a_proxy_trusts_the_mesh() {
+    let (authority, dir) = (tests::pki::TestCa::new("Test CA"), tempfile::tempdir().expect("a folder"));
+    authority.issue("server", &["localhost"], 2090);
+    let agent =
+        Agent::server(&Program::ours(), &[&format!("-hcl=tls {{ grpc {{ {} }} }}", authority.config("server"))]);
+    let port = format!("-grpc-addr=https://{}", agent.address().port(8503));
+    let ca = format!("-grpc-ca-file={}", authority.path("ca.pem").display());
+    echo_at(agent.address().port(5000));
+    register(&agent, "api", 5000, 21000, &[]);
+    register(&agent, "web", 81, 21001, &[("api", 9001)]);
+    let api = RunningEnvoy::start_as(&agent, &["-sidecar-for=api", &port, &ca], 19000, dir.path());
+    let web = RunningEnvoy::start_as(&agent, &["-sidecar-for=web", &port], 19001, dir.path());
+    eventually("web reaches api", TIMEOUT, || {
+        connect(agent.address().port(9001)).map_err(|error| error + &api.log() + &web.log())
+    });
+}
+
+#[test]
 fn gateways_listen_on_their_bind_addresses() {
     let (agent, dir) = (Agent::server(&Program::ours(), &["-node=n1", GRPC]), tempfile::tempdir().expect("a folder"));
     let address = agent.address();

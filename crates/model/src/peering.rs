@@ -112,3 +112,15 @@ pub struct ImportedService {
 /// Raft indexes of an exported service and of its mesh endpoints in the exporting cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExportVersion(pub u64, pub u64);
+
+/// Returns the name in the certificate that the mesh issues to the servers of a datacenter.
+#[must_use]
+pub fn peering_server_name(datacenter: &str, trust_domain: &str) -> String {
+    format!("server.{datacenter}.peering.{trust_domain}")
+}
+
+/// Returns whether a name has the form of [`peering_server_name`].
+#[must_use]
+pub fn is_peering_server_name(name: &str) -> bool {
+    matches!(name.split('.').collect::<Vec<_>>()[..], ["server", _, "peering", _, "consul"])
+}

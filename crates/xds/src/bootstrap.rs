@@ -220,7 +220,12 @@ impl Bootstrap {
             let parameters = json!({"tls_maximum_protocol_version": "TLSv1_3"});
             let common = json!({"tls_params": parameters, "validation_context": validation, "alpn_protocols": ["h2"]});
             let message = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";
-            agent["transport_socket"] = extension("tls", message, json!({"common_tls_context": common}));
+            let mut tls = json!({"common_tls_context": common});
+            if let Some(domain) = &self.agent_trust_domain {
+                // Without this name, a server shows the certificate of its configuration.
+                tls["sni"] = model::peering_server_name(&self.datacenter, domain).into();
+            }
+            agent["transport_socket"] = extension("tls", message, tls);
         }
         agent
     }

@@ -254,7 +254,7 @@ async fn this_agent(client: &Client) -> Result<Json, String> {
 }
 
 /// Returns the CA certificates for gRPC if none are given, with the trust domain if they are the roots of the mesh. Servers
-/// show a certificate of the mesh, and clients one of the CA for HTTPS.
+/// have a certificate of the mesh, and clients one of the CA for HTTPS.
 async fn default_ca(parsed: &Parsed, client: &Client, this_agent: &Json) -> Result<(String, Option<String>), String> {
     if this_agent["Config"]["Server"] == false
         && let Some(ca) =

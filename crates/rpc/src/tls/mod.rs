@@ -173,6 +173,12 @@ impl AgentTls {
         self.current.load().grpc_clients.clone()
     }
 
+    /// Returns the configuration with the agent's certificate for gRPC; `None` if it has none.
+    #[must_use]
+    pub fn grpc_config(&self) -> Option<Arc<ServerConfig>> {
+        self.current.load().grpc.clone()
+    }
+
     /// Performs the TLS handshake with an HTTPS client, with a timeout.
     ///
     /// # Errors
@@ -187,8 +193,7 @@ impl AgentTls {
     /// # Errors
     /// Returns the cause as text for the log.
     pub async fn accept_grpc(&self, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
-        let config = self.current.load().grpc.clone();
-        accept(stream, config, self.settings.load().grpc.handshake_timeout).await
+        accept(stream, self.grpc_config(), self.settings.load().grpc.handshake_timeout).await
     }
 }
 

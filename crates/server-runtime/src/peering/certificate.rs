@@ -12,7 +12,6 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use server::peering::server_name;
 use state::View;
 
 /// Current certificate.
@@ -40,7 +39,7 @@ impl Certificate {
         if let Some(current) = current.as_ref().filter(|current| current.root == root && now < current.renew_at) {
             return Ok(Arc::clone(&current.identity));
         }
-        let name = server_name(datacenter, &ca.trust_domain());
+        let name = model::peering_server_name(datacenter, &ca.trust_domain());
         let created = server_certificate(ca, &name, rand::random(), now).map_err(|error| error.to_string())?;
         let identity = Arc::new(read(&created)?);
         *current = Some(Current { root, renew_at: created.renew_at, identity: Arc::clone(&identity) });

@@ -147,11 +147,15 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
 }
 
 /// Performs the TLS handshake. Peers authenticate with a secret; all other clients are subject to
-/// `tls.grpc.verify_incoming`.
+/// `tls.grpc.verify_incoming`. They get the certificate of `tls.grpc`, unless they ask for that of the mesh by its name.
 async fn handshake(stream: TcpStream, shared: &Shared) -> Result<TlsStream<TcpStream>, String> {
     let failed = |error: io::Error| format!("TLS: {}", reason(&error));
     let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await.map_err(failed)?;
     let is_peer = start.client_hello().alpn().is_some_and(|mut offered| offered.any(|protocol| protocol == ALPN));
+    let wants_mesh = start.client_hello().server_name().is_some_and(model::is_peering_server_name);
+    if let Some(configured) = shared.tls.grpc_config().filter(|_| !is_peer && !wants_mesh) {
+        return start.into_stream(configured).await.map_err(failed);
+    }
     let (view, datacenter) = (shared.server.raft().reader().view(), shared.server.datacenter());
     let identity = shared.certificate.current(&view, datacenter)?;
     drop(view);

@@ -12,7 +12,7 @@ mod token;
 pub(crate) use documents::{evaluate, source};
 pub use exchange::{Admission, admit, import, imported_versions};
 pub use exports::{changes, exported_services, watches};
-pub use rules::{Local, TokenRequest, delete, establish, generate, put, remove, server_name, trust, with_state};
+pub use rules::{Local, TokenRequest, delete, establish, generate, put, remove, trust, with_state};
 pub use token::PeeringToken;
 
 pub use crate::request::peering::{

@@ -69,7 +69,7 @@ pub fn generate(view: &View, request: &TokenRequest<'_>, local: Local) -> Result
         ca: ca.roots.iter().map(|root| root.root_cert.clone()).collect(),
         manual_server_addresses: request.addresses.to_vec(),
         server_addresses: local.addresses,
-        server_name: server_name(&local.datacenter, &ca.trust_domain()),
+        server_name: model::peering_server_name(&local.datacenter, &ca.trust_domain()),
         peer_id: id.clone(),
         establishment_secret: local.new_secret.clone(),
         remote: Remote { partition: String::new(), datacenter: local.datacenter },
@@ -83,12 +83,6 @@ pub fn generate(view: &View, request: &TokenRequest<'_>, local: Local) -> Result
         ..before.cloned().unwrap_or_default()
     };
     Ok((put(view, peering), token.encode()))
-}
-
-/// Returns the name in the certificates that servers present to peers.
-#[must_use]
-pub fn server_name(datacenter: &str, trust_domain: &str) -> String {
-    format!("server.{datacenter}.peering.{trust_domain}")
 }
 
 /// Returns the command that establishes a peering with the token of another cluster. If it replaces one that has worked,
