@@ -11,6 +11,23 @@ use crate::{GRPC, TIMEOUT, set_entry, until_response};
 
 /// An address that this machine does not have, as that of a host is in a bridge.
 const HOST: &str = "192.0.2.1";
+/// Setting of an agent with ACLs, whose management token is `root`.
+pub const ACLS: &str = r#"-hcl=acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#;
+
+/// Repeats a request with a token until it succeeds.
+pub fn call(agent: &Agent, token: &str, method: &str, path: &str, body: &Value) -> http::Response {
+    eventually(path, TIMEOUT, || {
+        let (headers, body) = ([("X-Consul-Token", token)], body.to_string());
+        let response = http::request(agent.address().port(8500), method, path, &headers, body.as_bytes())?;
+        if response.status == 200 { Ok(response) } else { Err(response.text()) }
+    })
+}
+
+/// Creates a token with the identity of a service.
+pub fn token_of(agent: &Agent, service: &str) -> String {
+    let token = call(agent, "root", "PUT", "/v1/acl/token", &json!({"ServiceIdentities": [{"ServiceName": service}]}));
+    token.json()["SecretID"].as_str().expect("a secret").to_owned()
+}
 
 #[test]
 fn a_sidecar_reaches_its_agent_through_a_relative_socket() {
@@ -103,15 +120,8 @@ fn gateways_listen_on_their_bind_addresses() {
 
 #[test]
 fn the_token_of_a_service_is_enough_for_the_bootstrap_configuration() {
-    let acls = r#"-hcl=acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#;
-    let agent = Agent::server(&Program::ours(), &[GRPC, acls]);
-    let call = |token: &str, method: &str, path: &str, body: &Value| {
-        eventually(path, TIMEOUT, || {
-            let (headers, body) = ([("X-Consul-Token", token)], body.to_string());
-            let response = http::request(agent.address().port(8500), method, path, &headers, body.as_bytes())?;
-            if response.status == 200 { Ok(response) } else { Err(response.text()) }
-        })
-    };
+    let agent = Agent::server(&Program::ours(), &[GRPC, ACLS]);
+    let call = |token: &str, method: &str, path: &str, body: &Value| call(&agent, token, method, path, body);
     call(
         "root",
         "PUT",
@@ -130,4 +140,32 @@ fn the_token_of_a_service_is_enough_for_the_bootstrap_configuration() {
     call("root", "PUT", "/v1/config", &provider);
     call(token, "GET", "/v1/config/jwt-provider/login", &Value::Null);
     assert_eq!(agent.get_json("/v1/config/jwt-provider"), json!([]));
+}
+
+#[test]
+fn a_terminating_gateway_represents_what_the_token_of_its_registration_may() {
+    let (agent, dir) = (Agent::server(&Program::ours(), &[GRPC, ACLS]), tempfile::tempdir().expect("a folder"));
+    let (address, local) = (agent.address(), agent.address().to_string());
+    let put = |path: &str, body: Value| call(&agent, "root", "PUT", path, &body);
+    echo_at(address.port(5000));
+    put("/v1/catalog/register", json!({"Node": "old", "Address": local, "Service": {"Service": "db", "Port": 5000}}));
+    put("/v1/config", json!({"Kind": "terminating-gateway", "Name": "exit", "Services": [{"Name": "db"}]}));
+    put("/v1/connect/intentions/exact?source=web&destination=db", json!({"Action": "allow"}));
+    let upstreams = json!([{"DestinationName": "db", "LocalBindAddress": local, "LocalBindPort": 9001}]);
+    let proxy = json!({"DestinationServiceName": "web", "Upstreams": upstreams});
+    let web = json!({"Kind": "connect-proxy", "Name": "web-proxy", "Address": local, "Port": 21000, "Proxy": proxy});
+    put("/v1/agent/service/register", web);
+    let _web = RunningEnvoy::start_as(&agent, &["-proxy-id=web-proxy", "-token=root"], 19000, dir.path());
+
+    let own = token_of(&agent, "exit");
+    let gateway = json!({"Kind": "terminating-gateway", "Name": "exit", "Address": local, "Port": 8443});
+    call(&agent, &own, "PUT", "/v1/agent/service/register", &gateway);
+    let flags = ["-gateway=terminating", "-proxy-id=exit", "-token", &own];
+    let _exit = RunningEnvoy::start_as(&agent, &flags, 19001, dir.path());
+    eventually("the certificate is refused", TIMEOUT, || match agent.log() {
+        log if log.lines().any(|line| line.contains("LeafOf") && line.contains("Permission denied")) => Ok(()),
+        log => Err(log),
+    });
+    put("/v1/agent/service/register", gateway);
+    eventually("web reaches db", TIMEOUT, || connect(address.port(9001)));
 }

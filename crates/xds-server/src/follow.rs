@@ -218,8 +218,8 @@ impl InputQuery {
                         InputKey::LeafOf { service } => (service.as_str(), &[][..]),
                         _ => (&*self.source.service, &[][..]),
                     };
-                    let leaf =
-                        shared.leaf_certificates.get(&shared.backend, subject, &self.source.token, index, deadline);
+                    let token = shared.signing_token(&self.source.token, &self.source.service, subject.0).await;
+                    let leaf = shared.leaf_certificates.get(&shared.backend, subject, &token, index, deadline);
                     leaf.await.map(|(leaf, _)| (leaf.json, leaf.index))
                 }
             };

@@ -85,6 +85,27 @@ impl Shared {
         caller.require(Resource::Service, service, Level::Write).map_err(refusal)
     }
 
+    /// Returns the token with which a proxy requests the certificate of a service.
+    ///
+    /// As in Consul, a terminating gateway may also represent the services that the token of its registration may. Nomad
+    /// registers gateways with its own token, and gives Envoy one that only covers the gateway.
+    async fn signing_token(&self, own: &Token, proxy: &str, service: &str) -> Token {
+        if proxy == service || self.authorize(own, service).await.is_ok() || self.authorize(own, proxy).await.is_err() {
+            return own.clone();
+        }
+        let of_registrations: Vec<Token> = self.local.with_registry(|registry| {
+            let gateways = registry.services().values().filter(|it| it.service.kind == model::TERMINATING_GATEWAY);
+            let named = gateways.filter(|it| model::same_name(&it.service.service, proxy));
+            named.map(|it| it.token.clone()).filter(|token| !token.secret().is_empty()).collect()
+        });
+        for token in of_registrations {
+            if self.authorize(&token, service).await.is_ok() {
+                return token;
+            }
+        }
+        own.clone()
+    }
+
     /// Returns the proxy of a registration.
     fn proxy(&self, service: Arc<NodeService>, exposed_checks: Vec<ExposedPath>) -> Result<Proxy, Status> {
         if !ENVOY_KINDS.contains(&service.kind.as_str()) {
