@@ -169,3 +169,47 @@ fn a_terminating_gateway_represents_what_the_token_of_its_registration_may() {
     put("/v1/agent/service/register", gateway);
     eventually("web reaches db", TIMEOUT, || connect(address.port(9001)));
 }
+
+#[test]
+fn services_and_tasks_log_in_with_the_binding_rules_of_nomad() {
+    let (agent, signer) = (Agent::server(&Program::ours(), &[ACLS]), tests::jwt::Signer::new());
+    let put = |path: &str, body: Value| call(&agent, "root", "PUT", path, &body);
+    let keys = signer.key_set();
+    let nomad = tests::https::HttpsServer::start(move |_| (200, keys.clone()));
+    let claims = ["nomad_namespace", "nomad_job_id", "nomad_task", "nomad_service"];
+    let config = json!({
+        "JWKSURL": nomad.url() + "/.well-known/jwks.json", "JWKSCACert": nomad.ca(), "JWTSupportedAlgs": ["ES256"],
+        "BoundAudiences": ["consul.io"], "ClaimMappings": std::collections::BTreeMap::from(claims.map(|it| (it, it))),
+    });
+    put("/v1/acl/auth-method", json!({"Name": "nomad", "Type": "jwt", "TokenLocality": "local", "Config": config}));
+    put("/v1/acl/policy", json!({"Name": "tasks", "Rules": r#"key_prefix "" { policy = "read" }"#}));
+    put("/v1/acl/role", json!({"Name": "nomad-default-tasks", "Policies": [{"Name": "tasks"}]}));
+    for (kind, name, selector) in [
+        ("service", "${value.nomad_service}", r#""nomad_service" in value"#),
+        ("role", "nomad-${value.nomad_namespace}-tasks", r#""nomad_service" not in value"#),
+    ] {
+        let rule = json!({"AuthMethod": "nomad", "BindType": kind, "BindName": name, "Selector": selector});
+        put("/v1/acl/binding-rule", rule);
+    }
+    put("/v1/kv/setting", json!(1));
+    // Returns the statuses of what only a service may do, and of what only a task may do.
+    let statuses = |claim: &str| {
+        let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
+        let claims = json!({
+            "aud": "consul.io", "iat": now, "nomad_namespace": "default", "nomad_job_id": "shop", claim: "web",
+        });
+        let login = json!({"AuthMethod": "nomad", "BearerToken": signer.sign(&claims), "Meta": {"node_id": "n"}});
+        let token = call(&agent, "", "POST", "/v1/acl/login", &login).json();
+        let token = token["SecretID"].as_str().expect("a secret");
+        call(&agent, token, "GET", "/v1/acl/token/self?stale", &Value::Null);
+        let statuses = [("PUT", "/v1/agent/service/register"), ("GET", "/v1/kv/setting")].map(|(method, path)| {
+            let headers = [("X-Consul-Token", token)];
+            let response = http::request(agent.address().port(8500), method, path, &headers, br#"{"Name": "web"}"#);
+            response.expect("a response").status
+        });
+        call(&agent, token, "POST", "/v1/acl/logout", &Value::Null);
+        statuses
+    };
+    assert_eq!(statuses("nomad_service"), [200, 403]);
+    assert_eq!(statuses("nomad_task"), [403, 200]);
+}
