@@ -4,10 +4,12 @@
 //! so proxies also deny the traffic that such a setting concerns.
 
 pub mod authorization;
+mod destinations;
 mod entry;
 mod extension;
 
 pub use crate::opaque::{decode, decode_valid, is_set, limit, setting};
+pub use destinations::Destinations;
 pub use entry::{entry_refusal, entry_warning};
 pub use extension::{Direction, Extension, ExtensionKind};
 

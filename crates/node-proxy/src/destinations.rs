@@ -49,7 +49,7 @@ pub(crate) struct Change {
 pub(crate) async fn follow_entry(node: &NodeProxy) {
     let resource = Resource { path: "/v1/config/mesh", name: "mesh", parameters: &[], datacenter: "" };
     follow(&node.client, resource, |entry| {
-        let allows = entry["TransparentProxy"]["MeshDestinationsOnly"] != true;
+        let allows = model::protection::Destinations::of(&entry) == model::protection::Destinations::Any;
         node.destinations.send_if_modified(|known| std::mem::replace(&mut known.allows_others, allows) != allows);
     })
     .await;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use model::protection::decode;
+use model::protection::{Destinations, decode};
 use model::{CheckServiceNode, EntryKind, Intention, IntentionSide, Json, VIRTUAL_ADDRESS_TAG, same_name};
 use serde::Deserialize as _;
 use serde_json::json;
@@ -102,8 +102,7 @@ pub fn outbound_port(settings: &Json) -> u16 {
 
 fn may_leave_mesh(snapshot: &Snapshot<'_>) -> bool {
     let enforcer = snapshot.enforcer(&snapshot.settings);
-    snapshot.mesh["TransparentProxy"]["MeshDestinationsOnly"] != true
-        && enforcer.blocks_upstream(&Json::Null, false).is_none()
+    Destinations::of(&snapshot.mesh) == Destinations::Any && enforcer.blocks_upstream(&Json::Null, false).is_none()
 }
 
 fn direct_cluster(snapshot: &Snapshot<'_>, service: &str) -> String {
