@@ -96,6 +96,19 @@ pub struct Intention {
     pub modify_index: u64,
 }
 
+/// Response of `/v1/agent/connect/authorize`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ConnectVerdict {
+    /// True if the caller may connect.
+    pub authorized: bool,
+    /// Explanation for people.
+    pub reason: String,
+    /// True if no intention matches, so that the default policy decides; only with `?explain=true`. Consul does not have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_default: Option<bool>,
+}
+
 /// Side of an intention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum IntentionSide {

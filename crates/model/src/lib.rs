@@ -73,7 +73,9 @@ pub use gateway::{
 };
 pub use hex::hex;
 pub use ids::{CheckId, Key, NodeId, NodeName, ServerId, ServiceId, ServiceName, SessionId, Token};
-pub use intention::{DEFAULT_NAMESPACE, Intention, IntentionSide, WILDCARD, qualified_name, same_name, split_name};
+pub use intention::{
+    ConnectVerdict, DEFAULT_NAMESPACE, Intention, IntentionSide, WILDCARD, qualified_name, same_name, split_name,
+};
 pub use json::{Blob, Json, to_json};
 pub use kv::{KvChange, KvCopy, KvEntry, KvSince, KvVerb, TimedKvEntry};
 pub use kv_history::{KvHistoryLimits, KvVersion};

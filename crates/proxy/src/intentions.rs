@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use client::{Client, Method, QueryOptions};
-use model::{DEFAULT_NAMESPACE, Intention, IntentionSide};
-use serde::Deserialize;
+use model::{ConnectVerdict, DEFAULT_NAMESPACE, Intention, IntentionSide, WILDCARD};
+use serde::Deserialize as _;
 use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -52,12 +52,11 @@ impl Policy {
     }
 }
 
-/// Response of `/v1/agent/connect/authorize`.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Verdict {
-    authorized: bool,
-    reason: String,
+/// Returns the default policy from the verdict about a caller that no intention names; `None` if an intention for all
+/// callers decides. The default then does not matter until that one changes.
+fn default_of(verdict: &ConnectVerdict, matching: &[Intention]) -> Option<bool> {
+    let is_for_all = |it: &Intention| it.source_name == WILDCARD && !it.dry_run && it.source_peer.is_empty();
+    verdict.is_default.unwrap_or_else(|| !matching.iter().any(is_for_all)).then_some(verdict.authorized)
 }
 
 /// An admitted connection.
@@ -146,7 +145,7 @@ impl Intentions {
             return Ok(found.index);
         };
         let matching = matching.unwrap_or_default();
-        let default = self.ask_for_default().await;
+        let default = self.ask_for_default(&matching).await;
         // The intentions also apply if the agent fails in between.
         let known = self.lock().policy.as_ref().map(|policy| policy.allows_by_default);
         let current = default.as_ref().ok().map(|default| default.or(known).unwrap_or(false));
@@ -156,15 +155,12 @@ impl Intentions {
         default.map(|_| found.index)
     }
 
-    /// Returns whether the agent allows a caller that no intention names; `None` if an intention for all callers decides. The
-    /// default then does not matter until that one changes.
-    async fn ask_for_default(&self) -> Result<Option<bool>, client::Error> {
+    /// Returns whether the agent allows callers without an intention, as [`default_of`] does.
+    async fn ask_for_default(&self, matching: &[Intention]) -> Result<Option<bool>, client::Error> {
         let uri = format!("spiffe://any.consul/ns/default/dc/any/svc/{:032x}", rand::random::<u128>());
         let body = json!({"Target": self.service, "ClientCertURI": uri, "ClientCertSerial": ""}).to_string();
-        let reply = self.client.send(Method::Post, "/v1/agent/connect/authorize", body).await?.ok()?;
-        let verdict = serde_json::from_slice::<Verdict>(&reply.body);
-        Ok(verdict
-            .map_or(Some(false), |verdict| (!verdict.reason.starts_with("Matched")).then_some(verdict.authorized)))
+        let reply = self.client.send(Method::Post, "/v1/agent/connect/authorize?explain=true", body).await?.ok()?;
+        Ok(serde_json::from_slice(&reply.body).map_or(Some(false), |verdict| default_of(&verdict, matching)))
     }
 
     fn apply(&self, policy: Policy) {
@@ -202,6 +198,15 @@ mod tests {
         let decisions = ["web", "trial", "http", "other"].map(|caller| policy(&sources, false).allows(caller));
         assert_eq!(decisions, [false, true, false, true]);
         assert_eq!([false, true].map(|default| policy(&json!([]), default).allows("web")), [false, true]);
+    }
+
+    #[test]
+    fn an_intention_for_all_callers_is_not_taken_for_the_default() {
+        let for_all = [Intention { source_name: WILDCARD.to_owned(), ..Intention::default() }];
+        let allowed = |is_default| ConnectVerdict { authorized: true, reason: "any text".to_owned(), is_default };
+        assert_eq!(default_of(&allowed(Some(false)), &[]), None);
+        assert_eq!(default_of(&allowed(Some(true)), &for_all), Some(true));
+        assert_eq!((default_of(&allowed(None), &for_all), default_of(&allowed(None), &[])), (None, Some(true)));
     }
 
     #[tokio::test]

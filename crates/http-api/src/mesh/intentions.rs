@@ -256,7 +256,9 @@ pub async fn authorize(call: &mut Call<'_>) -> Answer {
         Some(intention) => format!("Matched intention: {intention}"),
         None => "Default behavior configured by ACLs".to_owned(),
     };
-    let reply = Reply::json_of(&json!({"Authorized": is_allowed(call, verdict.as_ref()), "Reason": reason}))?;
+    let is_default = (call.query.text("explain") == "true").then_some(decisive.is_none());
+    let authorized = is_allowed(call, verdict.as_ref());
+    let reply = Reply::json_of(&model::ConnectVerdict { authorized, reason, is_default })?;
     // This agent does not cache intentions, so the result is always a cache miss.
     Ok(reply.with_header(HeaderName::from_static("x-cache"), HeaderValue::from_static("MISS")))
 }
