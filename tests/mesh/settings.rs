@@ -190,6 +190,13 @@ fn listeners_and_clusters_of_users_keep_tls_and_intentions() {
     set_entry(&mesh.agent, &entry("service-defaults", "web", json!({"UpstreamConfig": {"Overrides": [upstream]}})));
     until_response(address.port(9005), "/x", &[], "200 other /own/x");
     response(address.port(21005), "/", &[]).expect_err("it needs a certificate");
+    let permissions = json!([{"Action": "deny", "HTTP": {"PathPrefix": "/admin"}}]);
+    set_intention(&mesh.agent, &json!({"Permissions": permissions}));
+    until_response(address.port(9005), "/admin", &[], "403");
+    for path in ["/%61dmin", "//admin", "/x/../admin", "/x%2f..%2fadmin", "/./admin", "/admin;x"] {
+        assert_eq!(response(address.port(9005), path, &[]), Ok("403".to_owned()), "{path}");
+    }
+    assert_eq!(response(address.port(9005), "/x", &[]), Ok("200 other /own/x".to_owned()));
     set_intention(&mesh.agent, &json!({"Action": "deny"}));
     until_response(address.port(9005), "/x", &[], "403");
     // Without an HTTP manager, it cannot enforce the intentions.
