@@ -91,7 +91,7 @@ impl RunningServer {
             .with_acls(guard_of(config), reset)
             .with_hold(hold)
             .with_rates(rates.clone())
-            .with_mesh(config.connect.enabled)
+            .with_mesh(&config.connect)
             .with_auto_config(AutoConfigServer::new(config, tls)?)
             .with_datacenters(Arc::new(others.with_source(config.bind_addr)))
             .with_replicator(Replicator::of(config));

@@ -52,7 +52,7 @@ fn of_view(view: &View, datacenter: &str) -> Vec<Gauge> {
         gauges.push(gauge("state.config_entries", Some(kind.as_str()), view.config_entries_of(kind).count() as f64));
     }
     if let Some((ca, root)) = view.mesh_ca().and_then(|ca| Some((ca, &ca.active_root()?.root_cert))) {
-        let signing = if ca.intermediate_cert.is_empty() { root } else { &ca.intermediate_cert };
+        let signing = [&ca.vault_cert, &ca.intermediate_cert].into_iter().find(|it| !it.is_empty()).unwrap_or(root);
         for (name, pem) in [("mesh.active-root-ca.expiry", root), ("mesh.active-signing-ca.expiry", signing)] {
             gauges.extend(connect_ca::seconds_left(pem, SystemTime::now()).map(|left| gauge(name, None, left as f64)));
         }

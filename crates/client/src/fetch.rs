@@ -59,6 +59,8 @@ pub enum Authorities<'a> {
     Pem(&'a str),
     /// Accept any certificate.
     Any,
+    /// Files with CA certificates and a client certificate, and the expected name of the server.
+    Files(&'a crate::tls::TlsSettings),
 }
 
 /// Parses CA certificates in PEM format.
@@ -77,6 +79,7 @@ fn tls(trusted: Authorities<'_>) -> Result<Arc<ClientConfig>, String> {
     let settings = |skip_verify| crate::tls::TlsSettings { skip_verify, ..crate::tls::TlsSettings::default() };
     let ca = match trusted {
         Authorities::Pem(ca) => ca,
+        Authorities::Files(files) => return files.client_config(&[]).map_err(|error| error.to_string()),
         Authorities::System => return settings(false).client_config(&[]).map_err(|error| error.to_string()),
         Authorities::Any => return settings(true).client_config(&[]).map_err(|error| error.to_string()),
     };
@@ -147,6 +150,10 @@ pub async fn exchange(
         proxy.address(&mut request);
     }
     let stream: Box<dyn Wire> = if secure {
+        let host = match trusted {
+            Authorities::Files(files) if !files.server_name.is_empty() => &files.server_name,
+            _ => host,
+        };
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_| format!("tls: {host:?} is neither a host name nor an address"))?;
         let connected = TlsConnector::from(tls(trusted)?).connect(name, stream).await;

@@ -340,6 +340,8 @@ pub struct GossipTiming {
 pub struct Connect {
     /// Enable the certificate authority on the servers.
     pub enabled: bool,
+    /// Provider of a new authority.
+    pub ca_provider: model::CaProvider,
     /// Settings of a new authority, under the names of the API.
     pub ca_config: serde_json::Map<String, serde_json::Value>,
     /// Config entries that the leader creates if they do not exist.

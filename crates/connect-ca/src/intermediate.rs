@@ -6,7 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use model::{CaRoot, Json, MeshCa, hex};
 use rcgen::string::Ia5String;
-use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, SanType, SerialNumber};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, SanType, SerialNumber,
+    SubjectPublicKeyInfo,
+};
 use serde::Deserialize;
 use state::{Command, View};
 
@@ -48,19 +51,28 @@ pub fn is_current(view: &View, primary: &PrimaryRoots, now: SystemTime) -> bool 
     let adopted: Vec<CaRoot> = ca.roots.iter().filter(|root| !ca.rotated_out.contains_key(&root.id)).cloned().collect();
     ids(&adopted) == ids(&primary.roots)
         && ca.cluster_id == primary.cluster_id()
-        && primary.active().is_some_and(|root| is_signed(&ca.intermediate_cert, &root.root_cert, now))
+        && primary.active().is_some_and(|root| is_fresh(&ca.intermediate_cert, &root.root_cert, now))
+}
+
+/// Returns whether the second certificate has signed the first one. Both are in PEM format.
+#[must_use]
+pub fn is_signed_by(certificate: &str, issuer: &str) -> bool {
+    let (Some(certificate), Some(issuer)) = (certificate_block(certificate), certificate_block(issuer)) else {
+        return false;
+    };
+    let (Ok(certificate), Ok(issuer)) = (certificate.parse_x509(), issuer.parse_x509()) else { return false };
+    certificate.verify_signature(Some(issuer.public_key())).is_ok()
 }
 
 /// Returns whether a root has signed a certificate, and less than half of its lifetime has passed.
-fn is_signed(certificate: &str, root: &str, now: SystemTime) -> bool {
-    let (Some(certificate), Some(root)) = (certificate_block(certificate), certificate_block(root)) else {
-        return false;
+#[must_use]
+pub fn is_fresh(certificate: &str, root: &str, now: SystemTime) -> bool {
+    let half = || {
+        let block = certificate_block(certificate)?;
+        let validity = block.parse_x509().ok()?.validity().clone();
+        u64::try_from(validity.not_before.timestamp().midpoint(validity.not_after.timestamp())).ok()
     };
-    let (Ok(certificate), Ok(root)) = (certificate.parse_x509(), root.parse_x509()) else { return false };
-    let validity = certificate.validity();
-    let half = validity.not_before.timestamp().midpoint(validity.not_after.timestamp());
-    certificate.verify_signature(Some(root.public_key())).is_ok()
-        && i64::try_from(seconds(now)).is_ok_and(|now| now < half)
+    is_signed_by(certificate, root) && half().is_some_and(|half| seconds(now) < half)
 }
 
 /// Creates a key for the authority of a secondary datacenter, and a CSR for it, both in PEM format.
@@ -79,11 +91,11 @@ pub fn new_intermediate(primary: &PrimaryRoots) -> Result<(String, String), CaEr
     Ok((key.serialize_pem(), request))
 }
 
-/// Signs the CSR of a secondary datacenter. Returns the certificate in PEM format.
+/// Checks the CSR of a secondary datacenter. Returns its key.
 ///
 /// # Errors
 /// If the request is invalid or of another mesh, or if this is not the primary datacenter.
-pub fn sign_intermediate(ca: &MeshCa, request: &str, serial: u64, now: SystemTime) -> Result<String, CaError> {
+pub fn check_intermediate(ca: &MeshCa, request: &str) -> Result<SubjectPublicKeyInfo, CaError> {
     if !ca.intermediate_cert.is_empty() {
         return Err(CaError::Request("only the primary datacenter signs the certificates of authorities".to_owned()));
     }
@@ -92,6 +104,15 @@ pub fn sign_intermediate(ca: &MeshCa, request: &str, serial: u64, now: SystemTim
     if uris != [ours.as_str()] {
         return Err(CaError::Request(format!("the CSR must be for {ours}, not for {}", uris.join(", "))));
     }
+    Ok(key)
+}
+
+/// Signs the CSR of a secondary datacenter. Returns the certificate in PEM format.
+///
+/// # Errors
+/// See [`check_intermediate`].
+pub fn sign_intermediate(ca: &MeshCa, request: &str, serial: u64, now: SystemTime) -> Result<String, CaError> {
+    let key = check_intermediate(ca, request)?;
     let active = ca.active_root().filter(|_| !ca.private_key.is_empty()).ok_or(CaError::NoRoot)?;
     let issuer = Issuer::from_ca_cert_pem(&active.root_cert, keys::read(&ca.private_key)?)?;
     let id = keys::id(&key);
@@ -106,7 +127,7 @@ pub fn sign_intermediate(ca: &MeshCa, request: &str, serial: u64, now: SystemTim
 }
 
 /// Returns the command that replaces the authority of this datacenter: by the roots of the primary one, and a key with its
-/// certificate, both in PEM format. `given` is the configuration of this datacenter.
+/// certificate, both in PEM format. The key is empty if Vault has it. `given` is the configuration of this datacenter.
 #[must_use]
 pub fn adopt(
     view: &View,
@@ -132,6 +153,7 @@ pub fn adopt(
     ca.roots = primary.roots.iter().cloned().chain(retained).collect();
     ca.rotated_out.retain(|id, _| primary.roots.iter().all(|root| root.id != *id));
     primary.cluster_id().clone_into(&mut ca.cluster_id);
+    ca.vault_cert = if private_key.is_empty() { certificate.clone() } else { String::new() };
     (ca.private_key, ca.intermediate_cert) = (private_key, certificate);
     put(old.map_or(0, |ca| ca.modify_index), ca)
 }

@@ -14,6 +14,7 @@ use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::pem::Pem;
 use x509_parser::prelude::FromDer;
 
+use super::external::{LeafNames, SignedLeaf};
 use super::settings::CaSettings;
 use super::{BACKDATE, CaError, Identity, colons, domain_name, keys, plain, rfc3339, set_validity};
 
@@ -146,17 +147,13 @@ impl SigningRequest {
     /// If it belongs to another trust domain or datacenter, or if signing fails.
     pub fn sign(&self, ca: &MeshCa, signing: &Signing<'_>) -> Result<IssuedCertificate, CaError> {
         let (issuer, chain) = issuer(ca)?;
-        self.check_origin(ca, signing.datacenter)?;
-        let uri = self.identity.uri();
+        let LeafNames { uri, others } = self.permitted_names(ca, signing)?;
         let common_name = match &self.identity {
             Identity::Service { name, .. } => format!("{}.svc.default", plain(name)),
             Identity::Agent { name, .. } => format!("{}.agnt", plain(name)),
         };
         let mut params = params(&format!("{common_name}.{}", domain_name(&ca.cluster_id)), &uri)?;
-        self.check_names(signing)?;
-        let is_agent = matches!(self.identity, Identity::Agent { .. });
-        let names = self.names.iter().filter(|name| is_agent || matches!(name, SanType::DnsName(_)));
-        params.subject_alt_names.extend(names.cloned());
+        params.subject_alt_names.extend(others);
         // A serial number must be positive.
         let serial = signing.serial >> 1 | 1 << 62;
         params.serial_number = Some(SerialNumber::from(serial));
@@ -165,20 +162,41 @@ impl SigningRequest {
         set_validity(&mut params, not_before, not_after);
         params.key_identifier_method = KeyIdMethod::PreSpecified(keys::id(&self.key));
         let certificate = params.signed_by(&self.key, &issuer)?;
+        let chain_pem = std::iter::once(certificate.pem()).chain(chain).collect();
+        let leaf = SignedLeaf { chain_pem, serial: serial.to_be_bytes().to_vec(), validity: not_before..not_after };
+        Ok(self.issued(leaf, signing.index))
+    }
+
+    /// Returns the names that the certificate gets.
+    ///
+    /// # Errors
+    /// If the request belongs to another trust domain or datacenter, or has a name that its identity must not have.
+    pub fn permitted_names(&self, ca: &MeshCa, signing: &Signing<'_>) -> Result<LeafNames, CaError> {
+        self.check_origin(ca, signing.datacenter)?;
+        self.check_names(signing)?;
+        let is_agent = matches!(self.identity, Identity::Agent { .. });
+        let others = self.names.iter().filter(|name| is_agent || matches!(name, SanType::DnsName(_)));
+        Ok(LeafNames { uri: self.identity.uri(), others: others.cloned().collect() })
+    }
+
+    /// Returns the response for the signed certificate. `index` is that of the state.
+    #[must_use]
+    pub fn issued(&self, leaf: SignedLeaf, index: u64) -> IssuedCertificate {
         let mut issued = IssuedCertificate {
-            serial_number: colons(&serial.to_be_bytes()),
-            cert_pem: std::iter::once(certificate.pem()).chain(chain).collect(),
-            valid_after: rfc3339(not_before),
-            valid_before: rfc3339(not_after),
-            create_index: signing.index,
-            modify_index: signing.index,
+            serial_number: colons(&leaf.serial),
+            cert_pem: leaf.chain_pem,
+            valid_after: rfc3339(leaf.validity.start),
+            valid_before: rfc3339(leaf.validity.end),
+            create_index: index,
+            modify_index: index,
             ..IssuedCertificate::default()
         };
+        let uri = self.identity.uri();
         match &self.identity {
             Identity::Service { name, .. } => (issued.service, issued.service_uri) = (name.clone(), uri),
             Identity::Agent { name, .. } => (issued.agent, issued.agent_uri) = (name.clone(), uri),
         }
-        Ok(issued)
+        issued
     }
 
     fn check_origin(&self, ca: &MeshCa, datacenter: &str) -> Result<(), CaError> {
@@ -268,7 +286,7 @@ pub fn server_certificate(ca: &MeshCa, name: &str, serial: u64, now: SystemTime)
     })
 }
 
-fn address(bytes: &[u8]) -> Option<std::net::IpAddr> {
+pub(super) fn address(bytes: &[u8]) -> Option<std::net::IpAddr> {
     let v4 = <[u8; 4]>::try_from(bytes).map(Into::into);
     v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(Into::into)).ok()
 }
@@ -300,14 +318,8 @@ pub fn new_request(
     names: &[String],
     addresses: &[std::net::IpAddr],
 ) -> Result<(String, String), CaError> {
-    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-    let mut params = CertificateParams::default();
-    params.distinguished_name = DistinguishedName::new();
-    params.subject_alt_names = vec![SanType::URI(Ia5String::try_from(identity.uri())?)];
-    for name in names {
-        params.subject_alt_names.push(SanType::DnsName(Ia5String::try_from(name.as_str())?));
-    }
-    params.subject_alt_names.extend(addresses.iter().copied().map(SanType::IpAddress));
-    let request = params.serialize_request(&key)?.pem()?;
-    Ok((keys::to_pem(&key), request))
+    let names = names.iter().map(|name| Ok(SanType::DnsName(Ia5String::try_from(name.as_str())?)));
+    let others =
+        names.chain(addresses.iter().copied().map(SanType::IpAddress).map(Ok)).collect::<Result<_, CaError>>()?;
+    LeafNames { uri: identity.uri(), others }.new_request()
 }

@@ -3,8 +3,9 @@
 //!
 //! `settings` parses the configuration, `keys` handles private keys, `root` creates roots, `identity` contains the
 //! subject of a certificate, `leaf` creates and signs certificate signing requests, and `intermediate` is the authority of
-//! secondary datacenters.
+//! secondary datacenters. `external` checks the certificates that Vault signs.
 
+mod external;
 mod identity;
 mod intermediate;
 mod keys;
@@ -14,20 +15,23 @@ mod settings;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use model::{Json, MeshCa};
+use model::{CaProvider, Json, MeshCa};
 use rcgen::CertificateParams;
 use state::{Command, PutMeshCa, View};
 
+pub use external::{LeafNames, SignedLeaf};
 pub use identity::Identity;
-pub use intermediate::{PrimaryRoots, adopt, is_current, new_intermediate, sign_intermediate};
+pub use intermediate::{
+    PrimaryRoots, adopt, check_intermediate, is_current, is_fresh, is_signed_by, new_intermediate, sign_intermediate,
+};
 pub use leaf::{IssuedCertificate, ServerCertificate, Signing, SigningRequest, new_request, server_certificate};
-pub use root::{check_pair, seconds_left};
-pub use settings::{CaChange, CaSettings, default_config};
+pub use root::{activate, check_pair, cross_sign, external_root, own_root, seconds_left};
+pub use settings::{CaChange, CaSettings, default_config, with_defaults};
 
 /// Error for requests if the certificate authority is disabled.
 pub const DISABLED: &str = "Connect must be enabled in order to use this endpoint";
 
-/// Name of the only supported provider.
+/// Name of the built-in provider.
 pub const PROVIDER: &str = "consul";
 
 /// Interval by which certificates are backdated, for clocks that are behind.
@@ -52,6 +56,9 @@ pub enum CaError {
     /// The provider state is read-only.
     #[error("Bad request: Provider State is read-only. It must be omitted or identical to the current value")]
     ReadOnly,
+    /// Another provider has returned a certificate that must not be used.
+    #[error("the certificate from the provider {0}")]
+    Foreign(&'static str),
     /// There is no active root.
     #[error("the mesh has no certificate authority yet; try again")]
     NoRoot,
@@ -68,8 +75,18 @@ pub fn initialize(
     new_cluster_id: String,
     now: SystemTime,
 ) -> Result<Option<Command>, CaError> {
+    let Some((mut ca, settings)) = first_state(view, given, new_cluster_id)? else { return Ok(None) };
+    root::add(&mut ca, &settings, true, now)?;
+    Ok(Some(put(ca.modify_index, ca)))
+}
+
+/// Returns the state to which a provider adds the first root of a primary datacenter; `None` if it has one.
+///
+/// # Errors
+/// If the configuration is invalid.
+pub fn first_state(view: &View, given: &Json, new_cluster_id: String) -> Result<Option<(MeshCa, CaSettings)>, CaError> {
     let old = view.mesh_ca();
-    if old.is_some_and(|ca| ca.active_root().is_some() && ca.intermediate_cert.is_empty()) {
+    if old.is_some_and(|ca| ca.active_root().is_some() && !ca.is_secondary()) {
         return Ok(None);
     }
     let config = settings::with_defaults(given);
@@ -77,15 +94,14 @@ pub fn initialize(
     let mut ca = old.map(|ca| MeshCa::clone(ca)).unwrap_or_default();
     if !ca.intermediate_cert.is_empty() {
         // It was a secondary datacenter, which cannot sign a root.
-        (ca.private_key, ca.intermediate_cert) = (String::new(), String::new());
+        (ca.private_key, ca.intermediate_cert, ca.vault_cert) = Default::default();
     }
     if ca.cluster_id.is_empty() {
         ca.cluster_id = settings.cluster_id.clone().unwrap_or(new_cluster_id);
     }
     ca.state = settings.state.clone();
     ca.config = config;
-    root::add(&mut ca, &settings, true, now)?;
-    Ok(Some(put(old.map_or(0, |ca| ca.modify_index), ca)))
+    Ok(Some((ca, settings)))
 }
 
 /// Returns the command that changes the configuration. A different private key or root certificate rotates the root.
@@ -94,16 +110,11 @@ pub fn initialize(
 /// If the change is invalid.
 pub fn change(view: &View, change: &CaChange, now: SystemTime) -> Result<Command, CaError> {
     let old = view.mesh_ca().ok_or(CaError::NoRoot)?;
-    if change.state.as_ref().is_some_and(|state| *state != old.state) {
-        return Err(CaError::ReadOnly);
+    if needs_vault(old, change) {
+        return Err(CaError::Settings("the provider was changed by another request meanwhile; try again".to_owned()));
     }
-    check_provider(&change.provider)?;
-    let settings = CaSettings::read(&change.config)?;
-    let mut ca = MeshCa::clone(old);
-    let before = CaSettings::read(&ca.config).unwrap_or_default();
-    ca.config = change.config.clone();
-    ca.state = settings.state.clone();
-    ca.force_without_cross_signing = change.force_without_cross_signing;
+    let (mut ca, settings) = reconfigured(old, change)?;
+    let before = CaSettings::read(&old.config).unwrap_or_default();
     if !old.intermediate_cert.is_empty() {
         if !settings.private_key.is_empty() || !settings.root_cert.is_empty() {
             let text = "the root belongs to the primary datacenter: change PrivateKey and RootCert there";
@@ -116,6 +127,29 @@ pub fn change(view: &View, change: &CaChange, now: SystemTime) -> Result<Command
         root::add(&mut ca, &settings, !change.force_without_cross_signing, now)?;
     }
     Ok(put(old.modify_index, ca))
+}
+
+/// Returns whether Vault is the provider before or after a change, so that [`change`] cannot make it.
+#[must_use]
+pub fn needs_vault(old: &MeshCa, change: &CaChange) -> bool {
+    old.provider() == CaProvider::Vault || CaProvider::named(&change.provider) == Some(CaProvider::Vault)
+}
+
+/// Returns the state with a new configuration and its old roots.
+///
+/// # Errors
+/// If the change is invalid.
+pub fn reconfigured(old: &MeshCa, change: &CaChange) -> Result<(MeshCa, CaSettings), CaError> {
+    if change.state.as_ref().is_some_and(|state| *state != old.state) {
+        return Err(CaError::ReadOnly);
+    }
+    check_provider(&change.provider)?;
+    let settings = CaSettings::read(&change.config)?;
+    let mut ca = old.clone();
+    ca.config = change.config.clone();
+    ca.state = settings.state.clone();
+    ca.force_without_cross_signing = change.force_without_cross_signing;
+    Ok((ca, settings))
 }
 
 /// Returns the command that removes expired inactive roots, or `None` if there are none.
@@ -137,16 +171,17 @@ pub fn prune(view: &View, now: SystemTime) -> Option<Command> {
 
 fn check_provider(name: &str) -> Result<(), CaError> {
     match name {
-        PROVIDER => Ok(()),
-        "vault" | "aws-pca" => Err(CaError::Settings(format!(
-            "could not initialize provider: the CA provider {name:?} is not supported: use \"consul\", with PrivateKey and \
-             RootCert of your own authority if need be"
+        name if CaProvider::named(name).is_some() => Ok(()),
+        "aws-pca" => Err(CaError::Settings(format!(
+            "could not initialize provider: the CA provider {name:?} is not supported: use \"consul\" or \"vault\""
         ))),
         other => Err(CaError::Settings(format!("could not initialize provider: unknown CA provider {other:?}"))),
     }
 }
 
-fn put(expected_index: u64, ca: MeshCa) -> Command {
+/// Returns the command that stores a state, unless the stored one has another index than expected.
+#[must_use]
+pub fn put(expected_index: u64, ca: MeshCa) -> Command {
     Command::PutMeshCa(PutMeshCa { ca, expected_index })
 }
 

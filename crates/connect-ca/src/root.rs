@@ -6,13 +6,14 @@ use model::{CaRoot, MeshCa, hex};
 use rcgen::string::{Ia5String, PrintableString, TeletexString};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, IsCa, Issuer, KeyIdMethod, KeyPair,
-    KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
+    KeyUsagePurpose, PublicKeyData, SanType, SerialNumber, SubjectPublicKeyInfo,
 };
 use ring::digest;
 use x509_parser::asn1_rs::Tag;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::pem::Pem;
+use x509_parser::public_key::PublicKey;
 
 use super::settings::CaSettings;
 use super::{BACKDATE, CaError, colons, domain_name, keys, rfc3339, seconds, set_validity};
@@ -22,30 +23,49 @@ const CROSS_VALIDITY: Duration = Duration::from_hours(7 * 24);
 
 /// Adds a root, which becomes the active one. If `crossed` is set, the previous root cross-signs it.
 pub(super) fn add(ca: &mut MeshCa, settings: &CaSettings, crossed: bool, now: SystemTime) -> Result<(), CaError> {
+    let (mut root, key) = own_root(ca, settings, now)?;
+    if crossed && !ca.private_key.is_empty() && ca.active_root().is_some_and(|active| active.id != root.id) {
+        root.intermediate_certs = Some(vec![cross_sign(ca, &root, now)?]);
+    }
+    activate(ca, root, key, now);
+    Ok(())
+}
+
+/// Returns a root of the built-in provider with its private key in PEM format.
+///
+/// # Errors
+/// If the configured key or certificate is invalid.
+pub fn own_root(ca: &mut MeshCa, settings: &CaSettings, now: SystemTime) -> Result<(CaRoot, String), CaError> {
     let key = match settings.private_key.as_str() {
         "" => keys::generate(settings.curve_bits)?,
         pem => keys::read(pem)?,
     };
-    let mut root = match settings.root_cert.as_str() {
+    let root = match settings.root_cert.as_str() {
         "" => self_signed(ca, &key, now, settings.root_ttl)?,
-        pem => from_config(&ca.cluster_id, &key, pem)?,
+        pem => from_config(&ca.cluster_id, Some(&key), pem)?,
     };
+    Ok((root, key.serialize_pem()))
+}
+
+/// Returns the root for a certificate in PEM format whose key another provider has.
+///
+/// # Errors
+/// If it is not the certificate of an authority.
+pub fn external_root(ca: &MeshCa, pem: &str) -> Result<CaRoot, CaError> {
+    Ok(CaRoot { name: "Vault CA Root Cert".to_owned(), ..from_config(&ca.cluster_id, None, pem)? })
+}
+
+/// Makes a root the active one. `private_key` is empty if another provider has it.
+pub fn activate(ca: &mut MeshCa, root: CaRoot, private_key: String, now: SystemTime) {
     // If the new root equals an old one, it becomes active again and must be listed only once.
     ca.roots.retain(|old| old.id != root.id);
     ca.rotated_out.remove(&root.id);
-    if let Some(active) = ca.active_root().filter(|_| crossed && !ca.private_key.is_empty()) {
-        let old = Issuer::from_ca_cert_pem(&active.root_cert, keys::read(&ca.private_key)?)?;
-        ca.last_serial += 1;
-        let crossing = cross(&old, &ca.cluster_id, &root, &key, ca.last_serial, now)?;
-        root.intermediate_certs = Some(vec![crossing]);
-    }
     for old in ca.roots.iter_mut().filter(|old| old.active) {
         old.active = false;
         ca.rotated_out.insert(old.id.clone(), seconds(now));
     }
     ca.roots.insert(0, root);
-    ca.private_key = key.serialize_pem();
-    Ok(())
+    (ca.private_key, ca.vault_cert) = (private_key, String::new());
 }
 
 /// Creates a self-signed root for a key.
@@ -61,18 +81,19 @@ fn self_signed(ca: &mut MeshCa, key: &KeyPair, now: SystemTime, ttl: Duration) -
     set_validity(&mut params, now, now + ttl);
     let certificate = params.self_signed(key)?;
     let validity = rfc3339(now)..rfc3339(now + ttl);
-    Ok(to_root(&ca.cluster_id, key, certificate.der(), certificate.pem(), serial, validity))
+    let root = to_root(&ca.cluster_id, keys::kind(key), certificate.der(), certificate.pem(), serial, validity);
+    Ok(CaRoot { signing_key_id: colons(&keys::id(key)), ..root })
 }
 
-/// Creates a root from the configured certificate and key.
-fn from_config(cluster_id: &str, key: &KeyPair, pem: &str) -> Result<CaRoot, CaError> {
+/// Creates a root from a certificate, and from its key if the servers have it.
+fn from_config(cluster_id: &str, key: Option<&KeyPair>, pem: &str) -> Result<CaRoot, CaError> {
     let wrong = |text: &str| CaError::Settings(format!("error parsing root fingerprint: {text}"));
     let block = certificate_block(pem).ok_or_else(|| wrong("no PEM-encoded data found"))?;
     let parsed = block.parse_x509().map_err(|error| wrong(&format!("it is no certificate: {error}")))?;
     if !parsed.is_ca() {
         return Err(wrong("the RootCert is not the certificate of an authority (CA:TRUE)"));
     }
-    if parsed.public_key().raw != key.subject_public_key_info() {
+    if key.is_some_and(|key| parsed.public_key().raw != key.subject_public_key_info()) {
         return Err(wrong("the RootCert is of another key than the PrivateKey"));
     }
     if parsed.subject().iter().any(|part| part.iter().next().is_none()) || key_id(&parsed).is_none() {
@@ -84,9 +105,19 @@ fn from_config(cluster_id: &str, key: &KeyPair, pem: &str) -> Result<CaRoot, CaE
         rfc3339(UNIX_EPOCH + Duration::from_secs(u64::try_from(at.timestamp()).unwrap_or_default()))
     };
     let validity = time(parsed.validity().not_before)..time(parsed.validity().not_after);
-    let mut root = to_root(cluster_id, key, &block.contents, pem.trim().to_owned() + "\n", serial, validity);
+    let kind = key.map_or_else(|| public_kind(&parsed), keys::kind);
+    let mut root = to_root(cluster_id, kind, &block.contents, pem.trim().to_owned() + "\n", serial, validity);
     root.signing_key_id = key_id(&parsed).map(colons).unwrap_or_default();
     Ok(root)
+}
+
+/// Returns the type and size of the key in a certificate.
+fn public_kind(certificate: &X509Certificate<'_>) -> (&'static str, u32) {
+    match certificate.public_key().parsed() {
+        Ok(PublicKey::RSA(key)) => ("rsa", key.key_size() as u32),
+        Ok(PublicKey::EC(key)) => ("ec", key.key_size() as u32),
+        _ => ("", 0),
+    }
 }
 
 /// Checks that a certificate and a private key, both in PEM format, match.
@@ -122,19 +153,17 @@ fn key_id<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a [u8]> {
 /// Converts a root to the format of the state and the API.
 fn to_root(
     cluster_id: &str,
-    key: &KeyPair,
+    (private_key_type, private_key_bits): (&str, u32),
     der: &[u8],
     pem: String,
     serial_number: u64,
     validity: std::ops::Range<String>,
 ) -> CaRoot {
     let fingerprint = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, der);
-    let (private_key_type, private_key_bits) = keys::kind(key);
     CaRoot {
         id: colons(fingerprint.as_ref()),
         name: "Consul CA Root Cert".to_owned(),
         serial_number,
-        signing_key_id: colons(&keys::id(key)),
         external_trust_domain: cluster_id.to_owned(),
         not_before: validity.start,
         not_after: validity.end,
@@ -146,23 +175,22 @@ fn to_root(
     }
 }
 
-/// Cross-signs a new root with the previous one. Returns the certificate in PEM format.
-fn cross(
-    old: &Issuer<'_, KeyPair>,
-    cluster_id: &str,
-    root: &CaRoot,
-    key: &KeyPair,
-    serial: u64,
-    now: SystemTime,
-) -> Result<String, CaError> {
+/// Cross-signs a new root with the active one of the built-in provider. Returns the certificate in PEM format.
+///
+/// # Errors
+/// If there is no such root, or the new one cannot be read.
+pub fn cross_sign(ca: &mut MeshCa, root: &CaRoot, now: SystemTime) -> Result<String, CaError> {
+    let active = ca.active_root().ok_or(CaError::NoRoot)?;
+    let old = Issuer::from_ca_cert_pem(&active.root_cert, keys::read(&ca.private_key)?)?;
+    ca.last_serial += 1;
     let unreadable = || CaError::Settings("the new root cannot be read".to_owned());
     let block = certificate_block(&root.root_cert).ok_or_else(unreadable)?;
     let parsed = block.parse_x509().map_err(|_| unreadable())?;
     let id = key_id(&parsed).ok_or_else(unreadable)?.to_vec();
-    let mut params = authority_params(cluster_id, subject(&parsed)?, id)?;
-    params.serial_number = Some(SerialNumber::from(serial));
+    let mut params = authority_params(&ca.cluster_id, subject(&parsed)?, id)?;
+    params.serial_number = Some(SerialNumber::from(ca.last_serial));
     set_validity(&mut params, now - BACKDATE, now + CROSS_VALIDITY);
-    Ok(params.signed_by(key, old)?.pem())
+    Ok(params.signed_by(&SubjectPublicKeyInfo::from_der(parsed.public_key().raw)?, &old)?.pem())
 }
 
 /// Returns the subject of a certificate in its original encoding, because names are compared byte by byte.

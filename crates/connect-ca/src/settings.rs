@@ -38,6 +38,8 @@ pub struct CaSettings {
     pub leaf_ttl: Duration,
     /// Lifetime of the root certificates that the servers create.
     pub root_ttl: Duration,
+    /// Lifetime of the intermediate certificates that Vault signs.
+    pub intermediate_ttl: Duration,
     /// Private key of the root in PEM format; generated if empty.
     pub private_key: String,
     /// Certificate of the root in PEM format; generated if empty.
@@ -58,6 +60,7 @@ impl Default for CaSettings {
             cluster_id: None,
             leaf_ttl: Duration::from_hours(72),
             root_ttl: ROOT_TTL_DEFAULT,
+            intermediate_ttl: LEAF_TTL_MAX,
             private_key: String::new(),
             root_cert: String::new(),
             requests_per_second: 50.0,
@@ -75,7 +78,8 @@ pub fn default_config() -> Json {
 }
 
 /// Merges the given configuration with the defaults.
-pub(super) fn with_defaults(given: &Json) -> Json {
+#[must_use]
+pub fn with_defaults(given: &Json) -> Json {
     let mut config = default_config();
     if let (Some(config), Some(given)) = (config.as_object_mut(), given.as_object()) {
         for (name, value) in given {
@@ -105,8 +109,9 @@ impl CaSettings {
             requests_at_once: fields.number("CSRMaxConcurrent").map_or(0, |number| number as i64),
             curve_bits: None,
             state: fields.find("test_state").cloned().unwrap_or_default(),
+            intermediate_ttl: fields.duration("IntermediateCertTTL").unwrap_or(defaults.intermediate_ttl),
         };
-        let intermediate_ttl = fields.duration("IntermediateCertTTL").unwrap_or(LEAF_TTL_MAX);
+        let intermediate_ttl = settings.intermediate_ttl;
         let kind = fields.text("PrivateKeyType");
         let bits = fields.number("PrivateKeyBits").map_or(256, |bits| bits as i64);
         fields.duration("RotationPeriod");

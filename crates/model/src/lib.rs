@@ -81,7 +81,7 @@ pub use kv::{KvChange, KvCopy, KvEntry, KvSince, KvVerb, TimedKvEntry};
 pub use kv_history::{KvHistoryLimits, KvVersion};
 pub use locality::Locality;
 pub use member::{AgentMember, MemberStatus};
-pub use mesh_ca::{CaRoot, MeshCa};
+pub use mesh_ca::{CaProvider, CaRoot, MeshCa};
 pub use mesh_traffic::{Calls, MeshTraffic};
 pub use meta::{InvalidMeta, META_VALUE_MAX, validate_meta};
 pub use node::Node;

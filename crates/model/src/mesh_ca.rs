@@ -42,6 +42,33 @@ pub struct CaRoot {
     pub modify_index: u64,
 }
 
+/// Holder of the keys that sign certificates.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CaProvider {
+    /// The servers.
+    #[default]
+    Consul,
+    /// The PKI secrets engine of Vault.
+    Vault,
+}
+
+impl CaProvider {
+    /// Returns the provider with a name; `None` if it is not supported.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Consul, Self::Vault].into_iter().find(|provider| provider.as_str() == name)
+    }
+
+    /// Returns the name used in the API.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Consul => "consul",
+            Self::Vault => "vault",
+        }
+    }
+}
+
 /// Complete state: configuration, roots, and the private key of the active root. It must never be returned to clients.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -62,6 +89,9 @@ pub struct MeshCa {
     /// format. Empty elsewhere.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub intermediate_cert: String,
+    /// With Vault as the provider, the certificate that signs others there, in PEM format; `private_key` is then empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub vault_cert: String,
     /// Highest serial number used for a root.
     pub last_serial: u64,
     /// Time at which each root became inactive, by root ID; seconds since 1970.
@@ -86,6 +116,18 @@ impl MeshCa {
     #[must_use]
     pub fn trust_domain(&self) -> String {
         format!("{}.consul", self.cluster_id)
+    }
+
+    /// Returns the provider.
+    #[must_use]
+    pub fn provider(&self) -> CaProvider {
+        if self.vault_cert.is_empty() { CaProvider::Consul } else { CaProvider::Vault }
+    }
+
+    /// Returns whether the roots are those of another datacenter.
+    #[must_use]
+    pub fn is_secondary(&self) -> bool {
+        !self.intermediate_cert.is_empty()
     }
 
     /// Returns the active root.

@@ -209,10 +209,10 @@ impl Server {
         Self { guard, bootstrap_reset, ..self }
     }
 
-    /// Sets whether this server runs the Connect CA.
+    /// Sets whether this server runs the Connect CA, and its configuration.
     #[must_use]
-    pub fn with_mesh(self, enabled: bool) -> Self {
-        Self { authority: ConnectCa::new(enabled), ..self }
+    pub fn with_mesh(self, mesh: &config::Connect) -> Self {
+        Self { authority: ConnectCa::new(mesh.enabled).configured(&mesh.ca_config.clone().into()), ..self }
     }
 
     /// Sets the handler for `auto_encrypt` and `auto_config`, if enabled.
@@ -520,6 +520,10 @@ impl Server {
         if let Err(error) = self.authority.check_write(write) {
             return Attempt::Done(Err(error));
         }
+        if let Some(change) = self.vault_change(write) {
+            let changed = Box::pin(self.change_vault(token, write, change)).await;
+            return changed.map_or_else(Attempt::from, |response| Attempt::Done(Ok(response)));
+        }
         // A new leader must know all tokens and revocations before it checks one.
         if self.guard.settings().enabled
             && !self.raft.is_ready_to_read(Consistency::Default)
@@ -613,7 +617,9 @@ impl Server {
             Cluster::RenewSession { id } => self.renew_session(id).await,
             Cluster::Replication { is_of_acls } => Ok(Response::Replication(self.replication(*is_of_acls))),
             Cluster::SignCertificate { request } => Box::pin(self.sign(request)).await.map_err(ProposeError::Failed),
-            Cluster::SignIntermediate { request } => self.sign_intermediate(request).map_err(ProposeError::Failed),
+            Cluster::SignIntermediate { request } => {
+                Box::pin(self.sign_intermediate(request)).await.map_err(ProposeError::Failed)
+            }
             Cluster::Peering(request) => Box::pin(self.change_peering(request)).await,
             Cluster::AutopilotConfig { .. }
             | Cluster::AutopilotHealth

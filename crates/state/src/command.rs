@@ -304,6 +304,7 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
+            Self::PutMeshCa(put) if put.ca.provider() == model::CaProvider::Vault => Level::VAULT_CA,
             Self::Register(_)
             | Self::Deregister(_)
             | Self::KvChange(_)

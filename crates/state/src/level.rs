@@ -7,6 +7,7 @@
 //! |---|---|
 //! | 1 | the commands of the programs before version 0.1 |
 //! | 2 | [`crate::Command::Checkpoint`]; all servers check the [`crate::Authorization`] of a command |
+//! | 3 | [`model::MeshCa::vault_cert`] |
 
 use std::fmt;
 
@@ -33,8 +34,10 @@ impl Level {
     pub const FIRST: Self = Self(1);
     /// Level from which servers compare their states and check authorizations.
     pub const CHECKPOINTS: Self = Self(2);
+    /// Level from which Vault can be the certificate authority of the mesh.
+    pub const VAULT_CA: Self = Self(3);
     /// Highest level of this program.
-    pub const SUPPORTED: Self = Self::CHECKPOINTS;
+    pub const SUPPORTED: Self = Self::VAULT_CA;
 
     /// Returns the level of an encoded command.
     #[must_use]

@@ -124,8 +124,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "server",
             "state",
             "telemetry",
+            "vault-ca",
         ],
     ),
+    ("vault-ca", &["client", "connect-ca", "model"]),
     ("dns-server", &["backend", "bounded-cache", "config", "dns", "model", "rpc", "server", "telemetry"]),
     ("raft", &["archive", "config", "fault-injection", "model", "rpc", "server", "state", "telemetry"]),
     (

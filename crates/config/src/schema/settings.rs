@@ -231,7 +231,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("raft_snapshot_interval", Duration, "\"5s\"", "Interval for checking whether a Raft snapshot is due.").reloadable(),
     row("raft_trailing_logs", Int, "10240", "Number of Raft log entries to keep after a snapshot.").reloadable(),
     row("connect.enabled", Bool, "true", "Enable the certificate authority of the service mesh (servers only)."),
-    row("connect.ca_provider", Text, "\"\"", "Provider of the certificate authority: consul, the built-in one."),
+    row("connect.ca_provider", Text, "\"\"", "Provider of a new certificate authority: consul, the built-in one, or vault."),
     row("connect.ca_config", Any, "{}", "Settings of a new certificate authority; use the API to change them later."),
     row(
         "default_intention_policy",

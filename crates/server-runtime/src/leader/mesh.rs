@@ -4,7 +4,7 @@
 use std::time::SystemTime;
 
 use connect_ca::PrimaryRoots;
-use model::Json;
+use model::{CaProvider, Json};
 use raft::node::ProposeError;
 use rpc::limits;
 use server::request::{
@@ -16,6 +16,7 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::{LeaderContext, propose};
+use crate::connect_ca::vault_failure;
 
 /// Initializes the Connect CA if there is none, and removes expired roots.
 pub(super) async fn maintain_ca(context: &LeaderContext) {
@@ -26,10 +27,12 @@ pub(super) async fn maintain_ca(context: &LeaderContext) {
     let command = {
         let view = context.raft.reader().view();
         let (given, now) = (Json::Object(context.mesh.ca_config.clone()), SystemTime::now());
-        let initialized = match context.local.replicator().is_from_primary() {
-            true => Ok(None),
-            false => connect_ca::initialize(&view, &given, Uuid::new_v4().to_string(), now),
-        };
+        // Other tasks wait for the primary datacenter and for Vault.
+        let initialized =
+            match context.local.replicator().is_from_primary() || context.mesh.ca_provider == CaProvider::Vault {
+                true => Ok(None),
+                false => connect_ca::initialize(&view, &given, Uuid::new_v4().to_string(), now),
+            };
         match initialized {
             Ok(Some(command)) => Some(command),
             Ok(None) => connect_ca::prune(&view, now),
@@ -90,19 +93,35 @@ async fn adopt_roots(context: &LeaderContext, primary: &str, index: u64) -> Resu
         return Err(unexpected());
     };
     let roots: PrimaryRoots = serde_json::from_slice(&json).map_err(|_| unexpected())?;
-    if connect_ca::is_current(&context.raft.reader().view(), &roots, SystemTime::now()) {
+    let authority = &context.local.authority;
+    let _changing = authority.changing.lock().await;
+    let (stored, given) =
+        (context.raft.reader().load().mesh_ca().cloned(), Json::Object(context.mesh.ca_config.clone()));
+    let vault = match &stored {
+        Some(ca) => authority.vault_of(ca)?,
+        None => (context.mesh.ca_provider == CaProvider::Vault).then(|| authority.vault(&given)).transpose()?,
+    };
+    let is_lost = match vault.as_ref().zip(stored.as_ref()) {
+        Some((vault, ca)) => !vault.has_intermediate_of(ca).await.map_err(vault_failure)?,
+        None => false,
+    };
+    if !is_lost && connect_ca::is_current(&context.raft.reader().view(), &roots, SystemTime::now()) {
         return Ok(meta.index);
     }
-    let (key, request) = connect_ca::new_intermediate(&roots)?;
+    let (key, request) = match &vault {
+        Some(_) if roots.roots.is_empty() => return Err(connect_ca::CaError::NoRoot.into()),
+        Some(vault) => (String::new(), vault.new_intermediate(&roots.trust_domain).await.map_err(vault_failure)?),
+        None => connect_ca::new_intermediate(&roots)?,
+    };
     let Response::Json(certificate) = send_request(Action::Cluster(Cluster::SignIntermediate { request })).await?
     else {
         return Err(unexpected());
     };
-    let certificate = serde_json::from_slice(&certificate).map_err(|_| unexpected())?;
-    let command = {
-        let (view, given) = (context.raft.reader().view(), Json::Object(context.mesh.ca_config.clone()));
-        connect_ca::adopt(&view, &roots, key, certificate, &given, SystemTime::now())
-    };
+    let certificate: String = serde_json::from_slice(&certificate).map_err(|_| unexpected())?;
+    if let Some(vault) = vault {
+        vault.set_intermediate(&certificate).await.map_err(vault_failure)?;
+    }
+    let command = connect_ca::adopt(&context.raft.reader().view(), &roots, key, certificate, &given, SystemTime::now());
     match context.raft.propose(Command::encode(&command).into()).await {
         Ok(_) => {
             tracing::info!(target: "agent::connect", primary, "the primary datacenter has signed the certificate authority");

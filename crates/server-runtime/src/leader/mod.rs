@@ -6,6 +6,7 @@ mod mesh;
 mod peering;
 mod replication;
 mod unknown_nodes;
+mod vault;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,6 +100,7 @@ pub fn run(context: Arc<LeaderContext>) -> BoxFuture<'static, ()> {
                 () = replication::copy_all(&context) => {}
                 () = peering::maintain_peerings(&context) => {}
                 () = mesh::follow_primary(&context) => {}
+                () = vault::maintain(&context) => {}
                 lost = leadership.wait_for(|state| !state.is_local) => {
                     tracing::info!(target: "agent::leader", "cluster leadership lost");
                     if lost.is_err() {

@@ -1,23 +1,39 @@
-//! Server certificate for peers. Each server signs its own with the key of the Connect CA, which all servers have. It
+//! Server certificate for peers. Each server signs its own with the key of the Connect CA, or asks Vault for it. It
 //! replaces the certificate when the CA root changes or half of the lifetime has passed.
 
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::SystemTime;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use client::tls::provider;
-use connect_ca::{ServerCertificate, server_certificate};
+use connect_ca::{LeafNames, ServerCertificate, server_certificate};
+use model::MeshCa;
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use state::View;
+use server::request::RequestError;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::connect_ca::vault_failure;
+use crate::server::Server;
+
+/// Pause after a failure, so that callers without credentials cannot flood Vault.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Current certificate.
 #[derive(Default)]
 pub(super) struct Certificate {
-    current: Mutex<Option<Current>>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    current: Option<Current>,
+    /// Earliest time of the next attempt after one that has not succeeded.
+    retry_at: Option<Instant>,
 }
 
 struct Current {
@@ -27,24 +43,44 @@ struct Current {
 }
 
 impl Certificate {
-    /// Returns a certificate signed by the active root, with its key.
+    /// Returns a certificate signed by the active root, with its key. Returns the previous one if there is no new one.
     ///
     /// # Errors
     /// Returns the reason why there is no certificate.
-    pub(super) fn current(&self, view: &View, datacenter: &str) -> Result<Arc<CertifiedKey>, String> {
-        let ca = view.mesh_ca().ok_or("the mesh has no certificate authority yet")?;
+    pub(super) async fn current(&self, server: &Server) -> Result<Arc<CertifiedKey>, String> {
+        let ca = server.raft().reader().load().mesh_ca().cloned().ok_or("the mesh has no certificate authority yet")?;
         let root = ca.active_root().map(|root| root.id.clone()).unwrap_or_default();
-        let now = SystemTime::now();
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(current) = current.as_ref().filter(|current| current.root == root && now < current.renew_at) {
-            return Ok(Arc::clone(&current.identity));
+        let mut state = self.state.lock().await;
+        let is_due = state.current.as_ref().is_none_or(|it| it.root != root || SystemTime::now() >= it.renew_at);
+        if is_due && state.retry_at.is_none_or(|at| Instant::now() >= at) {
+            // It also applies if the handshake times out meanwhile.
+            state.retry_at = Some(Instant::now() + super::limits::CONNECT_TIMEOUT + RETRY_PAUSE);
+            match create(server, &ca).await {
+                Ok(created) => {
+                    let current = Current { root, renew_at: created.renew_at, identity: Arc::new(read(&created)?) };
+                    *state = State { current: Some(current), retry_at: None };
+                }
+                Err(error) => {
+                    tracing::warn!(target: "agent::peering", %error, "failed to create the certificate of this server");
+                    state.retry_at = Some(Instant::now() + RETRY_PAUSE);
+                }
+            }
         }
-        let name = model::peering_server_name(datacenter, &ca.trust_domain());
-        let created = server_certificate(ca, &name, rand::random(), now).map_err(|error| error.to_string())?;
-        let identity = Arc::new(read(&created)?);
-        *current = Some(Current { root, renew_at: created.renew_at, identity: Arc::clone(&identity) });
-        Ok(identity)
+        let identity = state.current.as_ref().map(|current| Arc::clone(&current.identity));
+        identity.ok_or_else(|| "this server has no certificate of the mesh yet".to_owned())
     }
+}
+
+async fn create(server: &Server, ca: &MeshCa) -> Result<ServerCertificate, RequestError> {
+    let (name, now) = (model::peering_server_name(server.datacenter(), &ca.trust_domain()), SystemTime::now());
+    let Some(vault) = server.authority.vault_of(ca)? else {
+        return Ok(server_certificate(ca, &name, rand::random(), now)?);
+    };
+    let names = LeafNames::of_server(ca, &name)?;
+    let (key_pem, request) = names.new_request()?;
+    let leaf = vault.sign(ca, &request, &names).await.map_err(vault_failure)?;
+    let renew_at = now + leaf.validity.end.duration_since(now).unwrap_or_default() / 2;
+    Ok(ServerCertificate { chain_pem: leaf.chain_pem, key_pem, renew_at })
 }
 
 fn read(created: &ServerCertificate) -> Result<CertifiedKey, String> {

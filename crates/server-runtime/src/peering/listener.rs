@@ -156,9 +156,7 @@ async fn handshake(stream: TcpStream, shared: &Shared) -> Result<TlsStream<TcpSt
     if let Some(configured) = shared.tls.grpc_config().filter(|_| !is_peer && !wants_mesh) {
         return start.into_stream(configured).await.map_err(failed);
     }
-    let (view, datacenter) = (shared.server.raft().reader().view(), shared.server.datacenter());
-    let identity = shared.certificate.current(&view, datacenter)?;
-    drop(view);
+    let identity = shared.certificate.current(&shared.server).await?;
     let config = match is_peer {
         true => tls_config(identity, ALPN, None)?,
         false => tls_config(identity, HTTP2, shared.tls.grpc_client_verifier())?,

@@ -102,7 +102,7 @@ fn check_acl_query(caller: &Caller, query: &AclQuery) -> Result<(), RequestError
 
 /// Authorizes the names in a write, before it is validated. The objects that it affects are authorized afterwards (see
 /// `objects`).
-pub(crate) fn check_write(caller: &Caller, write: &Write) -> Result<(), RequestError> {
+pub fn check_write(caller: &Caller, write: &Write) -> Result<(), RequestError> {
     match write {
         Write::Kv(change) => check::kv(caller, change),
         Write::KvCopy(copy) => check::kv_copy(caller, copy),

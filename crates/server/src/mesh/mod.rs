@@ -150,7 +150,7 @@ fn ca_configuration(view: &View) -> Result<Json, RequestError> {
     let mut config = ca.config.clone();
     config.sort_all_objects();
     Ok(json!({
-        "Provider": "consul",
+        "Provider": ca.provider().as_str(),
         "Config": config,
         "State": ca.state,
         "ForceWithoutCrossSigning": ca.force_without_cross_signing,
