@@ -68,6 +68,8 @@ fn merge_upstream(upstream: &mut Json, defaults: &Json) {
     let name = upstream.get("DestinationName").and_then(Json::as_str).unwrap_or_default().to_owned();
     let overrides = defaults.get("Overrides").and_then(Json::as_array).into_iter().flatten();
     let own = overrides.filter(|own| own["Name"].as_str().is_some_and(|own| crate::same_name(own, &name)));
+    let peer = upstream.get("DestinationPeer").and_then(Json::as_str).unwrap_or_default();
+    let own = own.filter(|own| own["Peer"].as_str().is_none_or(|own| own.is_empty() || own == peer));
     let mut config = Map::new();
     for fields in defaults.get("Defaults").into_iter().chain(own).filter_map(Json::as_object) {
         config.extend(renamed(fields, &OUTBOUND));
@@ -124,7 +126,7 @@ mod tests {
             "Protocol": "http", "MaxInboundConnections": 9, "MeshGateway": {"Mode": "local"},
             "UpstreamConfig": {
                 "Defaults": {"ConnectTimeoutMs": 5, "Limits": {"MaxConnections": 3}},
-                "Overrides": [{"Name": "api", "ConnectTimeoutMs": 6}],
+                "Overrides": [{"Name": "api", "ConnectTimeoutMs": 6}, {"Name": "api", "Peer": "east", "ConnectTimeoutMs": 8}],
             },
         });
         let global = json!({"Config": {"protocol": "tcp", "x": 1}, "MeshGateway": {"Mode": "remote"}});

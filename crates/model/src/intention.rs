@@ -167,6 +167,20 @@ impl Intention {
         matching.into_iter().filter_map(effective).collect()
     }
 
+    /// Returns the intentions as they apply to the callers of a peer, and whether those without one may connect.
+    ///
+    /// Intentions of other sources stay in the list as those of another cluster, because they carry the JWT of their entry.
+    /// An intention that restricts all local callers also closes the default for peers.
+    #[must_use]
+    pub fn for_peer(mut matching: Vec<Self>, peer: &str, allows_by_default: bool) -> (Vec<Self>, bool) {
+        let restricts_all = |it: &Self| it.source_name == WILDCARD && it.source_peer.is_empty() && !it.allows();
+        let allows_by_default = allows_by_default && !matching.iter().any(restricts_all);
+        for intention in matching.iter_mut().filter(|it| it.source_sameness_group.is_empty()) {
+            intention.source_peer = if intention.source_peer == peer { String::new() } else { WILDCARD.to_owned() };
+        }
+        (matching, allows_by_default)
+    }
+
     /// Returns the precedence: exact names precede wildcards, and the destination is compared first.
     #[must_use]
     pub fn computed_precedence(&self) -> i64 {
@@ -230,6 +244,26 @@ mod tests {
         assert_eq!(rank(exact, any_name), 6);
         assert_eq!(rank(any_name, any_name), 5);
         assert_eq!(rank(any, any), 1);
+    }
+
+    #[test]
+    fn callers_of_a_peer_have_only_their_own_intentions() {
+        let of_east = |fields: Json| {
+            let mut entry = Intention { destination_name: "db".to_owned(), ..Intention::default() }.new_entry();
+            entry.fields = fields.as_object().cloned().unwrap_or_default();
+            let (all, allows_others) = Intention::for_peer(entry.intentions(), "east", true);
+            let all: Vec<_> =
+                Intention::effective(all).iter().map(|it| format!("{} {}", it.action, it.source_name)).collect();
+            (all.join(", "), allows_others)
+        };
+        let source =
+            |name: &str, peer: &str, action: &str| serde_json::json!({"Name": name, "Peer": peer, "Action": action});
+        let sources = [source("a", "", "allow"), source("b", "east", "allow"), source("c", "west", "allow")];
+        assert_eq!(of_east(serde_json::json!({"Sources": sources})), ("allow b".to_owned(), true));
+        assert_eq!(of_east(serde_json::json!({"Sources": [source("*", "", "deny")]})), (String::new(), false));
+        let with_jwt =
+            serde_json::json!({"JWT": {"Providers": [{"Name": "login"}]}, "Sources": [source("a", "", "allow")]});
+        assert_eq!(of_east(with_jwt).0, "deny *");
     }
 
     #[test]

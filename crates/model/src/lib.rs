@@ -86,7 +86,10 @@ pub use mesh_traffic::{Calls, MeshTraffic};
 pub use meta::{InvalidMeta, META_VALUE_MAX, validate_meta};
 pub use node::Node;
 pub use operator::{RaftConfiguration, RaftServer};
-pub use peering::{ExportVersion, ImportedService, Peering, PeeringState, is_peering_server_name, peering_server_name};
+pub use peering::{
+    ExportVersion, ImportedService, MeshPeer, PeerMeta, Peering, PeeringState, is_peering_server_name,
+    peering_server_name,
+};
 pub use port::{InvalidPorts, ServicePort, default_port, validate_ports};
 pub use prepared_query::{
     NAME_PREFIX_MATCH, PreparedQuery, QueryDns, QueryExecution, QueryFailover, QueryTarget, QueryTemplate, ServiceQuery,

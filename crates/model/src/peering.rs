@@ -124,3 +124,43 @@ pub fn peering_server_name(datacenter: &str, trust_domain: &str) -> String {
 pub fn is_peering_server_name(name: &str) -> bool {
     matches!(name.split('.').collect::<Vec<_>>()[..], ["server", _, "peering", _, "consul"])
 }
+
+/// A peered cluster as proxies need it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct MeshPeer {
+    /// Name of the peering.
+    pub name: String,
+    /// Root certificates of the other cluster in PEM format.
+    pub roots: Vec<String>,
+    /// Services of this cluster that the other one may call.
+    pub exported: Vec<String>,
+    /// Services of the other cluster in its mesh; only for mesh gateways.
+    pub imported: Vec<String>,
+}
+
+/// Way to call an exported service: `Connect.PeerMeta` of its mesh endpoints, as in Consul.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PeerMeta {
+    /// Server names for TLS, by which gateways and proxies recognize the service and the peer.
+    #[serde(rename = "SNI")]
+    pub server_names: Vec<String>,
+    /// URIs in the certificates of the service.
+    #[serde(rename = "SpiffeID")]
+    pub uris: Vec<String>,
+    /// Protocol of the service.
+    #[serde(rename = "Protocol")]
+    pub protocol: String,
+}
+
+impl PeerMeta {
+    /// Key in `Connect` of an instance.
+    pub const KEY: &str = "PeerMeta";
+
+    /// Returns the server name with which a peer calls a service of the mesh with this trust domain.
+    #[must_use]
+    pub fn server_name(service: &str, peer: &str, trust_domain: &str) -> String {
+        format!("{service}.default.default.{peer}.external.{trust_domain}").to_lowercase()
+    }
+}

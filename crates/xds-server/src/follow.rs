@@ -271,6 +271,13 @@ impl InputQuery {
             InputKey::ConfigEntry { kind, name } => own(entry(*kind, name)),
             InputKey::ConfigEntries { kind } => own(MeshQuery::ConfigEntries { kind: Some(*kind) }),
             InputKey::GatewayServices => own(MeshQuery::GatewayServices { gateway: (&*self.source.service).into() }),
+            InputKey::Peers { is_complete } => {
+                own(MeshQuery::Peers { service: if *is_complete { "" } else { &self.source.service }.to_owned() })
+            }
+            InputKey::Imported { peer, service } => {
+                let query = Query::Imported { peer: peer.clone(), query: Box::new(mesh_health(service)) };
+                Some((String::new(), query, String::new()))
+            }
             InputKey::Chain(chain) => own(chain_query(chain)),
             InputKey::Instances { service, datacenter, filter } => {
                 Some((datacenter.clone(), mesh_health(service), filter.clone()))

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::envoy::{address, any, extension, list, outbound_tls, pipe, text, this_stream};
 use crate::inputs::InputKey;
+use crate::peers::Imported;
 use crate::settings::{DnsDiscovery, Limits, PassiveHealthCheck, UpstreamConfig, milliseconds};
 use crate::snapshot::{Role, Snapshot, Upstream};
 use crate::{authorization, jwt, mesh_gateway, overrides, terminating_gateway, transparent};
@@ -123,11 +124,13 @@ pub(crate) fn with_protocol(mut cluster: Json, protocol: &str) -> Json {
 
 /// Returns the name of the cluster for a target. Overrides of the caller make another cluster.
 fn target_name(chain: &DiscoveryChain, target: &ChainTarget) -> String {
-    match chain.customization_hash.as_str() {
-        // It has neither a name nor a cluster, but Envoy rejects all routes if one names no cluster.
-        _ if !target.peer.is_empty() => format!("peer~{}~{}", target.peer, target.service),
+    let name = match target.peer.as_str() {
         "" => target.name.clone(),
-        hash => format!("{hash}~{}", target.name),
+        peer => format!("peer~{peer}~{}", target.service),
+    };
+    match chain.customization_hash.as_str() {
+        "" => name,
+        hash => format!("{hash}~{name}"),
     }
 }
 
@@ -179,8 +182,20 @@ fn chain_targets(snapshot: &Snapshot<'_>, upstream: &Upstream, chain: &Discovery
         let Some(first) = chain.targets.get(&resolver.target) else { continue };
         let has_failover = resolver.targets().nth(1).is_some();
         for (at, target) in resolver.targets().enumerate() {
-            // Services of peered clusters are reached through their gateways only.
-            let Some(target) = chain.targets.get(target).filter(|target| target.peer.is_empty()) else { continue };
+            let Some(target) = chain.targets.get(target) else { continue };
+            let (tls, endpoints) = if target.peer.is_empty() {
+                let uris = [snapshot.uri(&target.service, &target.datacenter)];
+                let endpoints = TargetInputs::new(snapshot, target, has_failover).endpoints(snapshot, target);
+                (outbound_tls(&snapshot.mesh, &target.sni, &uris), endpoints)
+            } else {
+                let imported = Imported::new(snapshot, &target.peer, &target.service);
+                let direct = imported.endpoints();
+                let gateways = gateways_to_peer(snapshot, target).filter(|_| !direct.is_empty());
+                (
+                    imported.tls(&snapshot.mesh),
+                    gateways.map_or(direct, |gateways| gateway_endpoints(snapshot, &gateways)),
+                )
+            };
             let name = target_name(chain, first);
             clusters.push(TargetCluster {
                 name: if has_failover { failover_name(at, &name) } else { name },
@@ -188,9 +203,9 @@ fn chain_targets(snapshot: &Snapshot<'_>, upstream: &Upstream, chain: &Discovery
                 protocol: chain.protocol.clone(),
                 connect_timeout: resolver.connect_timeout.clone(),
                 load_balancer: node.load_balancer.clone(),
-                tls: outbound_tls(&snapshot.mesh, &target.sni, &[snapshot.uri(&target.service, &target.datacenter)]),
+                tls,
                 options: Json::Null,
-                endpoints: TargetInputs::new(snapshot, target, has_failover).endpoints(snapshot, target),
+                endpoints,
             });
         }
     }
@@ -206,7 +221,7 @@ fn failover_cluster(chain: &DiscoveryChain, resolver: &ChainResolver) -> Option<
     // Without a second target there is no failover.
     resolver.targets().nth(1)?;
     let name = cluster_of(chain, resolver)?;
-    let is_reachable = |(_, id): &(usize, &str)| chain.targets.get(*id).is_some_and(|target| target.peer.is_empty());
+    let is_reachable = |(_, id): &(usize, &str)| chain.targets.contains_key(*id);
     let targets = resolver.targets().enumerate().filter(is_reachable);
     let first = target_name(chain, chain.targets.get(&resolver.target)?);
     let names: Vec<String> = targets.map(|(at, _)| failover_name(at, &first)).collect();
@@ -223,7 +238,12 @@ pub(crate) fn inputs(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Vec<InputK
     let mut keys = Vec::new();
     for resolver in chain.nodes.values().filter_map(|node| node.resolver.as_ref()) {
         let has_failover = resolver.targets().nth(1).is_some();
-        for target in resolver.targets().filter_map(|id| chain.targets.get(id)).filter(|it| it.peer.is_empty()) {
+        for target in resolver.targets().filter_map(|id| chain.targets.get(id)) {
+            if !target.peer.is_empty() {
+                keys.push(Imported::input(&target.peer, &target.service));
+                keys.extend(gateways_to_peer(snapshot, target));
+                continue;
+            }
             let TargetInputs { gateways, instances, outside } = TargetInputs::new(snapshot, target, has_failover);
             keys.extend([gateways, instances, outside].into_iter().flatten());
         }
@@ -239,6 +259,11 @@ fn gateways(snapshot: &Snapshot<'_>, mode: &str, datacenter: &str) -> Option<Inp
         "remote" if datacenter != own => Some(InputKey::Gateways { datacenter: datacenter.to_owned() }),
         _ => None,
     }
+}
+
+/// Returns the input with the local mesh gateways if a service of a peer is called through them.
+fn gateways_to_peer(snapshot: &Snapshot<'_>, target: &ChainTarget) -> Option<InputKey> {
+    (target.mesh_gateway.mode == "local").then(|| InputKey::Gateways { datacenter: snapshot.proxy.datacenter.clone() })
 }
 
 /// The inputs of a target. A gateway is healthy whatever is behind it, so a failover also needs the instances there.

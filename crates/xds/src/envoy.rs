@@ -59,13 +59,18 @@ pub(crate) fn separate_filter(name: &str, message: &str) -> Json {
     json!({"name": name, "config_discovery": {"config_source": this_stream(), "type_urls": type_urls}})
 }
 
-/// Returns TLS settings for accepted connections: callers must show a certificate of the mesh. `leaf` is the secret with the
-/// certificate that they see.
-pub(crate) fn inbound_tls(mesh: &Json, leaf: &str) -> Json {
+/// Returns the listener filter that reads the server name of a connection.
+pub(crate) fn tls_inspector() -> Json {
+    extension("tls_inspector", "envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector", json!({}))
+}
+
+/// Returns TLS settings for accepted connections: callers must show a certificate that leads to the secret `roots`. `leaf` is
+/// the secret with the certificate that they see.
+pub(crate) fn inbound_tls(mesh: &Json, leaf: &str, roots: &str) -> Json {
     let common = json!({
         "tls_params": tls_parameters(&[&mesh["TLS"]["Incoming"]]),
         "tls_certificate_sds_secret_configs": [secret(leaf)],
-        "validation_context_sds_secret_config": secret(ROOTS),
+        "validation_context_sds_secret_config": secret(roots),
     });
     let message = "envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext";
     let settings = json!({"common_tls_context": common, "require_client_certificate": true});
@@ -109,6 +114,11 @@ fn cipher(name: &str) -> String {
 
 /// Returns TLS settings for connections to a service, whose certificate must have one of these URIs.
 pub(crate) fn outbound_tls(mesh: &Json, server_name: &str, uris: &[String]) -> Json {
+    outbound_tls_with(mesh, server_name, uris, ROOTS)
+}
+
+/// Like [`outbound_tls`], with the roots in another secret.
+pub(crate) fn outbound_tls_with(mesh: &Json, server_name: &str, uris: &[String], roots: &str) -> Json {
     let name = |uri: &String| json!({"san_type": "URI", "matcher": {"exact": uri, "ignore_case": true}});
     let names: Vec<Json> = uris.iter().map(name).collect();
     let common = json!({
@@ -116,7 +126,7 @@ pub(crate) fn outbound_tls(mesh: &Json, server_name: &str, uris: &[String]) -> J
         "tls_certificate_sds_secret_configs": [secret(LEAF)],
         "combined_validation_context": {
             "default_validation_context": {"match_typed_subject_alt_names": names},
-            "validation_context_sds_secret_config": secret(ROOTS),
+            "validation_context_sds_secret_config": secret(roots),
         },
     });
     let message = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";

@@ -82,6 +82,18 @@ pub enum InputKey {
         /// Name of the service.
         service: String,
     },
+    /// Peered clusters with their roots.
+    Peers {
+        /// True if it lists all exported and imported services, and not only that of the proxy.
+        is_complete: bool,
+    },
+    /// Mesh endpoints of a service that a peer exports (`/v1/health/connect?peer`).
+    Imported {
+        /// Name of the peering.
+        peer: String,
+        /// Name of the service.
+        service: String,
+    },
     /// Result of a prepared query.
     PreparedQuery {
         /// Name of the query.
@@ -124,6 +136,8 @@ impl InputKey {
             | Self::Datacenters
             | Self::IntentionsFrom
             | Self::Addresses { .. }
+            | Self::Peers { .. }
+            | Self::Imported { .. }
             | Self::PreparedQuery { .. } => false,
         }
     }

@@ -43,6 +43,8 @@ pub(crate) struct Policy {
     /// The same of the entry for all services. It does not apply to the callers in `decided_by_service`.
     general_tokens: Option<Json>,
     decided_by_service: Vec<String>,
+    /// The callers have certificates of a peer.
+    is_of_peer: bool,
 }
 
 impl Policy {
@@ -56,7 +58,8 @@ impl Policy {
             *required = jwt::permission(&intention.jwt.take());
         }
         let (callers, decided_by_service) = (BTreeMap::new(), Vec::new());
-        let mut policy = Self { callers, others, allows_by_default, tokens, general_tokens, decided_by_service };
+        let mut policy =
+            Self { callers, others, allows_by_default, tokens, general_tokens, decided_by_service, is_of_peer: false };
         for intention in Intention::effective(intentions) {
             let rule = match intention.permissions {
                 Json::Array(permissions) if is_http => Rule::Requests(permissions),
@@ -74,6 +77,12 @@ impl Policy {
             policy.callers.entry(intention.source_name.to_lowercase()).or_insert(rule);
         }
         policy
+    }
+
+    /// Like [`Policy::new`], for the callers of a peer.
+    pub(crate) fn of_peer(intentions: Vec<Intention>, peer: &str, allows_by_default: bool, is_http: bool) -> Self {
+        let (intentions, allows_by_default) = Intention::for_peer(intentions, peer, allows_by_default);
+        Self { is_of_peer: true, ..Self::new(intentions, allows_by_default, is_http) }
     }
 
     /// Returns the policy that denies all callers.
@@ -105,6 +114,7 @@ impl Policy {
     /// Returns Envoy's RBAC rules, which deny by default.
     pub(crate) fn rbac(&self, trust_domain: &str) -> Json {
         let mut policies = Map::new();
+        let caller = |trust_domain, name| caller(trust_domain, name, self.is_of_peer);
         let mut add = |name: &str, rule: &Rule, caller: Json| {
             if let Some(permission) = self.permission(rule) {
                 let general =
@@ -175,9 +185,17 @@ fn except(permission: Json, denied: &[Json]) -> Json {
 
 /// Matches the certificate of a caller; of any service of the mesh without a name. Certificates of all datacenters count,
 /// and names are compared without case. Envoy limits the size of regular expressions, so this uses none.
-fn caller(trust_domain: &str, name: Option<&str>) -> Json {
+///
+/// The roots of its filter chain identify a peer. Its certificates must not name this mesh, because services and extensions
+/// see their URIs.
+fn caller(trust_domain: &str, name: Option<&str>, is_of_peer: bool) -> Json {
     let uri = |way: &str, part: String| json!({"authenticated": {"principal_name": {way: part, "ignore_case": true}}});
-    let of_mesh = uri("prefix", Identity::service_prefix(trust_domain));
+    let of_mesh = if is_of_peer {
+        let is_foreign = json!({"not_id": uri("contains", trust_domain.to_owned())});
+        json!({"and_ids": {"ids": [uri("contains", "/svc/".to_owned()), is_foreign]}})
+    } else {
+        uri("prefix", Identity::service_prefix(trust_domain))
+    };
     match name {
         Some(name) => json!({"and_ids": {"ids": [uri("suffix", Identity::service_suffix(name)), of_mesh]}}),
         None => of_mesh,

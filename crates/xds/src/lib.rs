@@ -23,6 +23,7 @@ mod listeners;
 mod mesh_gateway;
 mod overrides;
 mod paths;
+mod peers;
 mod protections;
 mod rate_limits;
 mod resource;

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use model::{ExposedPath, Json};
+use model::{ExposedPath, Json, PeerMeta};
 use serde_json::json;
 
-use crate::envoy::{LEAF, address, extension, inbound_tls, pipe, server_tls, text};
+use crate::envoy::{LEAF, address, extension, inbound_tls, list, pipe, server_tls, text, tls_inspector};
 use crate::filters::{self, HTTP_MANAGER, Inbound};
 use crate::gateway::{self, GatewayListener, Traffic};
 use crate::inputs::InputKey;
+use crate::peers::{self, Callers};
 use crate::settings::Balance;
 use crate::snapshot::{Bind, Role, Snapshot, Upstream};
 use crate::{clusters, mesh_gateway, overrides, routes, terminating_gateway, transparent};
@@ -43,8 +44,7 @@ fn of_gateway(snapshot: &Snapshot<'_>, name: &str, port: Option<i64>, direction:
     let at = |(host, port): (String, i64)| {
         let mut found = listener(name, &host, port, direction, chains);
         if chains.iter().any(|chain| chain.get("filter_chain_match").is_some()) {
-            let message = "envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector";
-            found["listener_filters"] = json!([extension("tls_inspector", message, json!({}))]);
+            found["listener_filters"] = json!([tls_inspector()]);
         }
         balanced(found, snapshot.config.balance_inbound_connections)
     };
@@ -99,22 +99,46 @@ fn edge_chain(snapshot: &Snapshot<'_>, listener: &GatewayListener) -> Option<Jso
 /// cannot enforce the intentions.
 pub(crate) fn public(snapshot: &Snapshot<'_>) -> Option<Json> {
     let Snapshot { service, settings, config, .. } = snapshot;
-    let filter_name = crate::intentions::filter_name(config.is_http()).to_owned();
-    let inbound = Inbound { snapshot, service, settings, config, intentions: InputKey::Intentions, filter_name };
-    let mut chain = json!({"transport_socket": inbound_tls(&snapshot.mesh, LEAF)});
-    if !config.is_http() {
-        // Envoy closes the open connections of a filter chain that is gone. So a new denial gives the chain another name.
-        chain["name"] = format!("denied: {}", snapshot.own_policies().0.denied().join(", ")).into();
-    }
+    let (inbound, mut chain) = public_chain(snapshot, Callers::Local);
     if let Some(own) = &config.envoy_public_listener_json {
         // Its routes are the user's.
         let loses_limits = model::protection::is_set(&settings["RateLimits"]["InstanceLevel"]["Routes"]);
         return overrides::public_listener(&own.0, &inbound, &chain).filter(|_| !loses_limits);
     }
-    chain["filters"] = inbound.filters(PUBLIC, json!({"cluster": clusters::local_name(snapshot)})).into();
-    let mut found = listener(PUBLIC, &snapshot.bind_host(), snapshot.bind_port(), "INBOUND", &[chain]);
-    transparent::admit_plain_callers(snapshot, &mut found);
+    let filters = |inbound: &Inbound<'_>| inbound.filters(PUBLIC, json!({"cluster": clusters::local_name(snapshot)}));
+    chain["filters"] = filters(&inbound).into();
+    let mut chains = vec![chain];
+    for callers in peers::callers(snapshot, service) {
+        let Callers::Peer(peer) = callers else { continue };
+        let (inbound, mut chain) = public_chain(snapshot, callers);
+        chain["filters"] = filters(&inbound).into();
+        chain["filter_chain_match"] =
+            json!({"server_names": [PeerMeta::server_name(service, peer, &snapshot.trust_domain)]});
+        chains.push(chain);
+    }
+    let mut found = listener(PUBLIC, &snapshot.bind_host(), snapshot.bind_port(), "INBOUND", &chains);
+    let plain_port = transparent::admit_plain_callers(snapshot, &mut found);
+    if chains.len() > 1 {
+        let mut inspector = tls_inspector();
+        // Callers without TLS may wait for the service to speak first.
+        inspector["filter_disabled"] =
+            plain_port.map(|port| json!({"destination_port_range": {"start": port, "end": port + 1}})).into();
+        found["listener_filters"] = list(&found, "listener_filters").iter().cloned().chain([inspector]).collect();
+    }
     Some(balanced(found, config.balance_inbound_connections))
+}
+
+/// Returns the guards for some callers, and their filter chain without filters.
+fn public_chain<'s>(snapshot: &'s Snapshot<'s>, callers: Callers<'_>) -> (Inbound<'s>, Json) {
+    let Snapshot { service, settings, config, .. } = snapshot;
+    let filter_name = callers.name(crate::intentions::filter_name(config.is_http()));
+    let mut chain = json!({"transport_socket": inbound_tls(&snapshot.mesh, LEAF, &callers.roots())});
+    if !config.is_http() {
+        // Envoy closes the open connections of a filter chain that is gone. So a new denial gives the chain another name.
+        chain["name"] =
+            callers.name(&format!("denied: {}", snapshot.own_policies(callers).0.denied().join(", "))).into();
+    }
+    (Inbound { snapshot, service, settings, config, intentions: InputKey::Intentions, filter_name }, chain)
 }
 
 fn balanced(mut listener: Json, balance: Option<Balance>) -> Json {

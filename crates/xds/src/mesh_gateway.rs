@@ -1,8 +1,11 @@
 //! Mesh gateways: pass connections on without decrypting them. The server name of a connection is the name of a cluster in
-//! this datacenter, or ends with another datacenter, whose gateways get the connection.
+//! this datacenter, or ends with another datacenter, whose gateways get the connection. Exported and imported services have
+//! names of their own.
+
+use std::collections::BTreeMap;
 
 use model::protection::{Extension, ExtensionKind};
-use model::{EntryKind, Json, MESH_GATEWAY, same_name};
+use model::{EntryKind, Json, MESH_GATEWAY, PeerMeta, same_name};
 use serde::Deserialize as _;
 use serde_json::json;
 
@@ -11,6 +14,7 @@ use crate::envoy::{extension, text};
 use crate::filters;
 use crate::gateway::Resolver;
 use crate::inputs::InputKey;
+use crate::peers::Imported;
 use crate::settings::ProxyConfig;
 use crate::snapshot::Snapshot;
 
@@ -28,7 +32,29 @@ pub(crate) fn inputs(snapshot: &Snapshot<'_>) -> Vec<InputKey> {
             resolver.all_subsets().map(|(_, subset)| InputKey::instances(&service, datacenter, &subset.filter)),
         );
     }
+    for peer in &snapshot.peers {
+        keys.extend(peer.imported.iter().map(|service| Imported::input(&peer.name, service)));
+    }
     keys
+}
+
+/// Returns the imported services that can be called, by their server names.
+fn imported(snapshot: &Snapshot<'_>) -> BTreeMap<String, Imported> {
+    let all =
+        snapshot.peers.iter().flat_map(|peer| peer.imported.iter().map(|it| Imported::new(snapshot, &peer.name, it)));
+    all.filter_map(|service| Some((service.server_name()?.to_owned(), service))).collect()
+}
+
+/// Returns the clusters for the traffic of peers, by server name.
+fn peer_routes(snapshot: &Snapshot<'_>) -> BTreeMap<String, String> {
+    let mut routes: BTreeMap<_, _> = imported(snapshot).into_keys().map(|name| (name.clone(), name)).collect();
+    for peer in &snapshot.peers {
+        routes.extend(peer.exported.iter().map(|service| {
+            let cluster = snapshot.server_name("", service, &snapshot.proxy.datacenter).to_lowercase();
+            (PeerMeta::server_name(service, &peer.name, &snapshot.trust_domain), cluster)
+        }));
+    }
+    routes
 }
 
 fn other_datacenters(snapshot: &Snapshot<'_>) -> Vec<String> {
@@ -71,10 +97,16 @@ pub(crate) fn chains(snapshot: &Snapshot<'_>) -> Vec<Json> {
         all.push(filters::tcp_proxy(snapshot, &format!("mesh_gateway_{place}.{datacenter}"), &suffix));
         json!({"filter_chain_match": {"server_names": [format!("*.{suffix}")]}, "filters": all})
     };
-    other_datacenters(snapshot).iter().chain([&snapshot.proxy.datacenter]).map(chain).collect()
+    let of_peer = |(name, cluster): (String, String)| {
+        let mut all = Vec::from_iter(filters::connection_limit(&snapshot.settings));
+        all.push(filters::tcp_proxy(snapshot, "mesh_gateway_peering", &cluster));
+        json!({"filter_chain_match": {"server_names": [name]}, "filters": all})
+    };
+    let of_peers = peer_routes(snapshot).into_iter().map(of_peer);
+    other_datacenters(snapshot).iter().chain([&snapshot.proxy.datacenter]).map(chain).chain(of_peers).collect()
 }
 
-/// Returns the clusters of the local services and of the other datacenters.
+/// Returns the clusters of the local services, of the other datacenters and of the imported services.
 pub(crate) fn targets(snapshot: &Snapshot<'_>) -> Vec<TargetCluster> {
     let mut all = Vec::new();
     for datacenter in other_datacenters(snapshot) {
@@ -82,6 +114,10 @@ pub(crate) fn targets(snapshot: &Snapshot<'_>) -> Vec<TargetCluster> {
         let endpoints = clusters::healthy(&snapshot.inputs.json(&InputKey::Gateways { datacenter }), true, false);
         let options = keepalive(&snapshot.config);
         all.push(TargetCluster { options, ..Resolver::default().cluster(snapshot, name, endpoints) });
+    }
+    for (name, service) in imported(snapshot) {
+        let options = keepalive(&snapshot.config);
+        all.push(TargetCluster { options, ..Resolver::default().cluster(snapshot, name, service.endpoints()) });
     }
     let datacenter = &snapshot.proxy.datacenter;
     for (service, resolver) in services(snapshot) {

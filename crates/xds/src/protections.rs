@@ -55,11 +55,7 @@ impl Snapshot<'_> {
     pub fn ignored(&self) -> Vec<String> {
         let of_upstreams = self.upstreams.iter().flat_map(|it| it.ignored.iter().map(|key| (&it.id, key)));
         let of_upstreams = of_upstreams.map(|(id, key)| format!("{key} of the upstream {id}"));
-        let registered = self.settings["Upstreams"].as_array().into_iter().flatten();
-        let peered = registered.filter(|upstream| is_set(&upstream["DestinationPeer"]));
-        let peered =
-            peered.map(|upstream| format!("the upstream {} with DestinationPeer", upstream["DestinationName"]));
-        self.ignored.iter().cloned().chain(of_upstreams).chain(peered).collect()
+        self.ignored.iter().cloned().chain(of_upstreams).chain(crate::peers::unreachable(self)).collect()
     }
 
     /// Returns the traffic that the proxy denies because it cannot enforce a setting, each with that setting.
@@ -75,6 +71,10 @@ impl Snapshot<'_> {
         };
         let mut callers = Vec::from_iter(own.map(|setting| (self.service.clone(), setting)));
         callers.extend(terminating_gateway::blocked(self));
+        let is_custom = self.role == Role::Sidecar && self.config.envoy_public_listener_json.is_some();
+        if is_custom && crate::peers::callers(self, &self.service).len() > 1 {
+            callers.push((format!("{} in peered clusters", self.service), "envoy_public_listener_json".to_owned()));
+        }
         let callers = callers.into_iter().map(|(service, setting)| (format!("callers of {service}"), setting));
         let upstreams =
             self.upstreams.iter().filter_map(|it| Some((format!("calls of {}", it.id), it.blocked_by.clone()?)));
@@ -90,6 +90,7 @@ impl Snapshot<'_> {
             Kind::Listener => {
                 let keys = ["max_inbound_connections", "max_request_headers_kb", "envoy_public_listener_json"];
                 is_gateway
+                    || !self.peers.is_empty()
                     || self.dialed.is_some()
                     || [&self.mesh["TLS"], &self.mesh["HTTP"], &self.settings["RateLimits"]].into_iter().any(is_set)
                     || Extension::all(&self.settings).any(|extension| is_essential(&extension))

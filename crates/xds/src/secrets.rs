@@ -5,6 +5,7 @@ use serde_json::json;
 
 use crate::envoy::{LEAF, ROOTS, list, text};
 use crate::inputs::InputKey;
+use crate::peers::Callers;
 use crate::snapshot::Snapshot;
 use crate::{gateway, terminating_gateway};
 
@@ -30,6 +31,11 @@ pub(crate) fn secrets(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
     if !roots.is_empty() {
         let validation = json!({"trusted_ca": {"inline_string": roots}});
         secrets.push((ROOTS.to_owned(), json!({"name": ROOTS, "validation_context": validation})));
+    }
+    for peer in &snapshot.peers {
+        let (name, roots) = (Callers::Peer(&peer.name).roots(), peer.roots.join("\n"));
+        let secret = json!({"name": name, "validation_context": {"trusted_ca": {"inline_string": roots}}});
+        secrets.push((name, secret));
     }
     for (name, key) in gateway::certificates(snapshot) {
         let secret = gateway::secret(&name, &snapshot.inputs.json(&key));

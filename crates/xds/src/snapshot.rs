@@ -7,13 +7,14 @@ use std::sync::Arc;
 use connect_ca::Identity;
 pub(crate) use model::protection::setting;
 use model::protection::upstream_config;
-use model::{DiscoveryChain, EntryKind, ExposedPath, Intention, Json, NodeService, merge_central_config};
+use model::{DiscoveryChain, EntryKind, ExposedPath, Intention, Json, MeshPeer, NodeService, merge_central_config};
 use serde::Deserialize as _;
 
 use crate::encode::EncodeError;
 use crate::envoy::{list, text};
 use crate::inputs::{ChainKey, InputKey, Inputs};
 use crate::intentions::{self, IntentionFilter, Policy};
+use crate::peers::{self, Callers, Imported};
 use crate::resource::{Kind, OnRejection, Resource};
 use crate::settings::{Decoded, ProxyConfig, UpstreamConfig};
 use crate::transparent::{self, Dialed};
@@ -117,6 +118,7 @@ pub struct Snapshot<'a> {
     /// The `mesh` entry; null if there is none.
     pub(crate) mesh: Json,
     pub(crate) trust_domain: String,
+    pub(crate) peers: Vec<MeshPeer>,
     pub(crate) upstreams: Vec<Upstream>,
     /// Services that a transparent proxy recognizes; `None` for other proxies.
     pub(crate) dialed: Option<Vec<Dialed>>,
@@ -127,7 +129,7 @@ pub struct Snapshot<'a> {
 pub fn required_inputs(proxy: &Proxy, inputs: &Inputs) -> BTreeSet<InputKey> {
     // The others follow from these.
     let mut first = vec![InputKey::ServiceDefaults, InputKey::ProxyDefaults];
-    let mut wanted = BTreeSet::from([InputKey::Roots, mesh_entry()]);
+    let mut wanted = BTreeSet::from([InputKey::Roots, mesh_entry(), peers::input(proxy.role())]);
     let entry = |kind| InputKey::ConfigEntry { kind, name: proxy.identity() };
     match proxy.role() {
         Role::Sidecar => wanted.extend([InputKey::Intentions, InputKey::Leaf { host_names: Vec::new() }]),
@@ -177,6 +179,8 @@ pub fn leads_to_others(key: &InputKey) -> bool {
         | InputKey::IntentionsFrom
         | InputKey::Addresses { .. }
         | InputKey::PreparedQuery { .. }
+        | InputKey::Peers { .. }
+        | InputKey::Imported { .. }
         | InputKey::Chain(_) => true,
         InputKey::Roots
         | InputKey::Leaf { .. }
@@ -198,6 +202,7 @@ pub fn affected(key: &InputKey) -> &'static [Kind] {
         | InputKey::ProxyDefaults
         | InputKey::ConfigEntry { .. }
         | InputKey::ConfigEntries { .. }
+        | InputKey::Peers { .. }
         | InputKey::GatewayServices => &Kind::ALL,
         InputKey::Leaf { .. } | InputKey::LeafOf { .. } => &[Kind::Secret],
         // Listeners of TCP services close connections that are no longer allowed.
@@ -206,6 +211,7 @@ pub fn affected(key: &InputKey) -> &'static [Kind] {
         | InputKey::ServiceNames
         | InputKey::Datacenters
         | InputKey::IntentionsFrom
+        | InputKey::Imported { .. }
         | InputKey::Addresses { .. } => &[Kind::Cluster, Kind::Endpoints, Kind::Listener, Kind::Routes],
         // Instances with a host name are part of their cluster.
         InputKey::Instances { .. }
@@ -237,6 +243,7 @@ impl<'a> Snapshot<'a> {
             ignored,
             invalid_protection: blocked_by,
             mesh: inputs.json(&mesh_entry()),
+            peers: peers::read(inputs, proxy.role()),
             upstreams: Vec::new(),
             dialed: None,
         };
@@ -262,11 +269,8 @@ impl<'a> Snapshot<'a> {
         all
     }
 
-    /// Reads an upstream; `None` if it has no listener, or is in a peered cluster, which Concord does not support yet.
+    /// Reads an upstream; `None` if it has no listener.
     fn registered_upstream(&self, upstream: &Json) -> Option<Upstream> {
-        if !text(upstream, "DestinationPeer").is_empty() {
-            return None;
-        }
         let bind = match (text(upstream, "LocalBindSocketPath"), text(upstream, "LocalBindAddress")) {
             ("", host) => {
                 let port = upstream["LocalBindPort"].as_i64().filter(|port| *port != 0)?;
@@ -278,7 +282,11 @@ impl<'a> Snapshot<'a> {
             }
         };
         let (name, datacenter) = (text(upstream, "DestinationName"), text(upstream, "Datacenter"));
-        let location = if datacenter.is_empty() { String::new() } else { format!("?dc={datacenter}") };
+        let location = match (text(upstream, "DestinationPeer"), datacenter) {
+            ("", "") => String::new(),
+            ("", datacenter) => format!("?dc={datacenter}"),
+            (peer, _) => format!("?peer={peer}"),
+        };
         let kind = if is_query(upstream) { "prepared_query:" } else { "" };
         Some(self.read_upstream(format!("{kind}{name}{location}"), Some(bind), upstream))
     }
@@ -294,7 +302,10 @@ impl<'a> Snapshot<'a> {
         config.mesh_gateway.mode = mode;
         let name = text(given, "DestinationName").to_owned();
         let datacenter = Some(text(given, "Datacenter")).filter(|it| !it.is_empty()).unwrap_or(&self.proxy.datacenter);
-        let (input, chain) = if is_query(given) {
+        let peer = text(given, "DestinationPeer");
+        let (input, chain) = if !peer.is_empty() {
+            (Imported::input(peer, &name), Some(peers::chain(self, peer, &name, &config)))
+        } else if is_query(given) {
             (InputKey::PreparedQuery { name, datacenter: datacenter.to_owned() }, None)
         } else {
             let input = InputKey::Chain(ChainKey {
@@ -374,21 +385,30 @@ impl<'a> Snapshot<'a> {
     }
 
     /// Returns the policy for callers of a service, and the policy including dry-run intentions if there are any.
-    pub(crate) fn policies(&self, intentions: &InputKey, service: &str, is_http: bool) -> (Policy, Option<Policy>) {
+    pub(crate) fn policies(
+        &self,
+        intentions: &InputKey,
+        service: &str,
+        callers: Callers<'_>,
+        is_http: bool,
+    ) -> (Policy, Option<Policy>) {
         // The unknown intentions could deny any caller.
         let Some(all) = self.intentions(intentions, service) else { return (Policy::closed(), None) };
-        let policy = |intentions| Policy::new(intentions, self.proxy.allows_by_default, is_http);
+        let policy = |intentions| match callers {
+            Callers::Local => Policy::new(intentions, self.proxy.allows_by_default, is_http),
+            Callers::Peer(peer) => Policy::of_peer(intentions, peer, self.proxy.allows_by_default, is_http),
+        };
         let enforced: Vec<Intention> = all.iter().filter(|intention| !intention.dry_run).cloned().collect();
         let has_dry_run = enforced.len() < all.len();
         (policy(enforced), has_dry_run.then(|| policy(all)))
     }
 
     /// Returns the policies for callers of the proxy's service.
-    pub(crate) fn own_policies(&self) -> (Policy, Option<Policy>) {
+    pub(crate) fn own_policies(&self, callers: Callers<'_>) -> (Policy, Option<Policy>) {
         if self.blocks_callers().is_some() {
             return (Policy::closed(), None);
         }
-        self.policies(&InputKey::Intentions, &self.service, self.config.is_http())
+        self.policies(&InputKey::Intentions, &self.service, callers, self.config.is_http())
     }
 
     /// Returns the filters that enforce intentions.
@@ -396,8 +416,11 @@ impl<'a> Snapshot<'a> {
         if self.role != Role::Sidecar {
             return terminating_gateway::intention_filters(self);
         }
-        let ((policy, dry_run), is_http) = (self.own_policies(), self.config.is_http());
-        vec![IntentionFilter { name: intentions::filter_name(is_http).to_owned(), policy, dry_run, is_http }]
+        let filter = |callers: Callers<'_>| {
+            let ((policy, dry_run), is_http) = (self.own_policies(callers), self.config.is_http());
+            IntentionFilter { name: callers.name(intentions::filter_name(is_http)), policy, dry_run, is_http }
+        };
+        peers::callers(self, &self.service).into_iter().map(filter).collect()
     }
 
     /// Returns the access logs for listeners.
@@ -520,7 +543,11 @@ mod tests {
         for (document, denied) in [(None, "*"), (Some(r#"{"api": 7}"#), "*"), (Some(r#"{"api": []}"#), "")] {
             let (proxy, mut inputs) = (proxy(model::CONNECT_PROXY), Inputs::default());
             inputs.set(InputKey::Intentions, document.map(Into::into));
-            assert_eq!(Snapshot::new(&proxy, &inputs).own_policies().0.denied().concat(), denied, "{document:?}");
+            assert_eq!(
+                Snapshot::new(&proxy, &inputs).own_policies(Callers::Local).0.denied().concat(),
+                denied,
+                "{document:?}"
+            );
         }
     }
 }

@@ -2,7 +2,7 @@
 //! each of them, the gateway has the certificate of the service and enforces its intentions.
 
 use model::protection::{limit, setting};
-use model::{EntryKind, GatewayLink, Json, WILDCARD, merge_central_config, same_name};
+use model::{EntryKind, GatewayLink, Json, PeerMeta, WILDCARD, merge_central_config, same_name};
 use serde::Deserialize as _;
 use serde_json::json;
 
@@ -12,6 +12,7 @@ use crate::filters::Inbound;
 use crate::gateway::{self, Resolver};
 use crate::inputs::InputKey;
 use crate::intentions::{self, IntentionFilter, Policy};
+use crate::peers::{self, Callers};
 use crate::routes;
 use crate::settings::ProxyConfig;
 use crate::snapshot::{Role, Snapshot};
@@ -49,11 +50,14 @@ pub(crate) fn settings_of_services(snapshot: &Snapshot<'_>) -> Vec<Json> {
     services(snapshot).map(|outside| outside.settings).collect()
 }
 
-/// Returns the filter chains: one for each service and subset.
+/// Returns the filter chains: one for each service and subset, and for each peer to which a service is exported.
 pub(crate) fn chains(snapshot: &Snapshot<'_>) -> Vec<Json> {
     let entry = gateway::entry(snapshot, EntryKind::TerminatingGateway);
-    let of =
-        |it: Outside<'_>| it.resolver.all_subsets().map(|(subset, _)| it.chain(subset, &entry)).collect::<Vec<_>>();
+    let of = |it: Outside<'_>| {
+        let local = it.resolver.all_subsets().map(|(subset, _)| it.chain(subset, Callers::Local, &entry));
+        let of_peers = peers::callers(snapshot, it.service()).into_iter().skip(1);
+        local.chain(of_peers.map(|callers| it.chain("", callers, &entry))).collect::<Vec<_>>()
+    };
     services(snapshot).flat_map(of).collect()
 }
 
@@ -73,11 +77,14 @@ pub(crate) fn targets(snapshot: &Snapshot<'_>) -> Vec<TargetCluster> {
 
 /// Returns the filters that enforce the intentions of the services.
 pub(crate) fn intention_filters(snapshot: &Snapshot<'_>) -> Vec<IntentionFilter> {
-    let filter = |outside: Outside<'_>| {
-        let (policy, dry_run) = outside.policies();
-        IntentionFilter { name: outside.filter_name(), policy, dry_run, is_http: outside.config.is_http() }
+    let filters = |outside: Outside<'_>| {
+        let filter = |callers| {
+            let (policy, dry_run) = outside.policies(callers);
+            IntentionFilter { name: outside.filter_name(callers), policy, dry_run, is_http: outside.config.is_http() }
+        };
+        peers::callers(snapshot, outside.service()).into_iter().map(filter).collect::<Vec<_>>()
     };
-    services(snapshot).map(filter).collect()
+    services(snapshot).flat_map(filters).collect()
 }
 
 /// Returns the services whose callers are denied, each with the setting that cannot be enforced.
@@ -147,23 +154,23 @@ impl<'s> Outside<'s> {
         all.into_iter().find_map(|it| self.snapshot.enforcer(it).blocks_callers(self.config.is_http()))
     }
 
-    fn filter_name(&self) -> String {
-        format!("{}/{}", intentions::filter_name(self.config.is_http()), self.service())
+    fn filter_name(&self, callers: Callers<'_>) -> String {
+        callers.name(&format!("{}/{}", intentions::filter_name(self.config.is_http()), self.service()))
     }
 
     fn intentions(&self) -> InputKey {
         InputKey::IntentionsOf { service: self.service().to_owned() }
     }
 
-    fn policies(&self) -> (Policy, Option<Policy>) {
+    fn policies(&self, callers: Callers<'_>) -> (Policy, Option<Policy>) {
         if self.blocked_by().is_some() {
             return (Policy::closed(), None);
         }
-        self.snapshot.policies(&self.intentions(), self.service(), self.config.is_http())
+        self.snapshot.policies(&self.intentions(), self.service(), callers, self.config.is_http())
     }
 
     /// Returns the part of the listener for connections to a subset. `entry` is that of the gateway.
-    fn chain(&self, subset: &str, entry: &Json) -> Json {
+    fn chain(&self, subset: &str, callers: Callers<'_>, entry: &Json) -> Json {
         let Self { snapshot, settings, config, resolver, link: _ } = self;
         let (service, name) = (self.service(), self.server_name(subset));
         let named = |name: &str| list(entry, "Services").iter().find(|it| same_name(text(it, "Name"), name));
@@ -176,15 +183,19 @@ impl<'s> Outside<'s> {
             // It only applies to instances with a host name.
             "auto_host_rewrite": !keeps_host,
         });
-        let (intentions, filter_name) = (self.intentions(), self.filter_name());
+        let (intentions, filter_name) = (self.intentions(), self.filter_name(callers));
         let inbound = Inbound { snapshot, service, settings, config, intentions, filter_name };
         let statistics = format!("upstream.{service}.default.default.{}", snapshot.proxy.datacenter);
         // Envoy closes the open connections of a filter chain that is gone. So a new denial gives the chain another name.
-        let denied = if config.is_http() { String::new() } else { self.policies().0.denied().join(", ") };
+        let denied = if config.is_http() { String::new() } else { self.policies(callers).0.denied().join(", ") };
+        let name = match callers {
+            Callers::Local => name,
+            Callers::Peer(peer) => PeerMeta::server_name(service, peer, &snapshot.trust_domain),
+        };
         json!({
             "name": format!("{name} denied: {denied}"),
             "filter_chain_match": {"server_names": [name]},
-            "transport_socket": inbound_tls(&snapshot.mesh, &secret_name(service)),
+            "transport_socket": inbound_tls(&snapshot.mesh, &secret_name(service), &callers.roots()),
             "filters": inbound.filters(&statistics, action),
         })
     }

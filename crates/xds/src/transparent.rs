@@ -142,16 +142,18 @@ fn restore_destination(listener: &mut Json) {
 }
 
 /// Lets callers without a certificate dial the port of the service itself, if its `MutualTLSMode` is `permissive`.
-pub(crate) fn admit_plain_callers(snapshot: &Snapshot<'_>, listener: &mut Json) {
+/// Returns that port.
+pub(crate) fn admit_plain_callers(snapshot: &Snapshot<'_>, listener: &mut Json) -> Option<i64> {
     let port = snapshot.settings["LocalServicePort"].as_i64().filter(|port| *port > 0 && *port != snapshot.bind_port());
     let is_permissive = snapshot.dialed.is_some() && snapshot.settings["MutualTLSMode"] == "permissive";
-    let Some(port) = port.filter(|_| is_permissive && snapshot.blocks_callers().is_none()) else { return };
+    let port = port.filter(|_| is_permissive && snapshot.blocks_callers().is_none())?;
     let proxy = filters::tcp_proxy(snapshot, "permissive_public_listener", clusters::local_name(snapshot));
     let filters: Vec<Json> = filters::connection_limit(&snapshot.settings).into_iter().chain([proxy]).collect();
     if let Some(chains) = listener["filter_chains"].as_array_mut() {
         chains.push(json!({"filter_chain_match": {"destination_port": port}, "filters": filters}));
     }
     restore_destination(listener);
+    Some(port)
 }
 
 /// Returns the clusters that connect to the address that the service has dialed.

@@ -151,7 +151,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("backend", &["acl", "bounded-cache", "config", "connect-ca", "model", "server", "stored-file", "telemetry"]),
     ("load", &["xds"]),
     ("proxy", &["client", "connect-ca", "model"]),
-    ("server", &["acl", "bounded-cache", "connect-ca", "filter", "jwt", "lenient", "model", "state"]),
+    ("server", &["acl", "bounded-cache", "connect-ca", "filter", "jwt", "lenient", "mesh-views", "model", "state"]),
+    ("mesh-views", &["connect-ca", "model", "state"]),
     ("xds", &["connect-ca", "model"]),
     ("archive", &["config", "model", "state"]),
     ("connect-ca", &["model", "state"]),
@@ -197,8 +198,21 @@ const ALLOWED: &[(&str, &[&str])] = &[
 ];
 
 /// Crates without IO.
-const PURE: &[&str] =
-    &["acl", "archive", "config", "dns", "filter", "gossip", "hcl", "jwt", "lenient", "model", "server", "state"];
+const PURE: &[&str] = &[
+    "acl",
+    "archive",
+    "config",
+    "dns",
+    "filter",
+    "gossip",
+    "hcl",
+    "jwt",
+    "lenient",
+    "mesh-views",
+    "model",
+    "server",
+    "state",
+];
 
 /// Dependencies that pure crates must not have.
 const IMPURE: &[&str] = &["tokio", "hyper", "axum", "socket2", "openraft", "kube", "sled", "reqwest"];

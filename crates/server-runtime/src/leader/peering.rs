@@ -172,7 +172,7 @@ async fn push(context: &LeaderContext, peering: &Peering, connection: &PeerConne
             let (exports, watches) = {
                 let view = context.raft.reader().load();
                 let watches = peering::watches(&view, &peering.name);
-                (peering::changes(&view, &peering.name, &known), watches)
+                (peering::changes(&view, &context.datacenter, &peering.name, &known), watches)
             };
             if exports.is_empty() && exports.roots == roots {
                 // Continue on a change and on a timeout.

@@ -28,6 +28,8 @@ pub(super) fn check_query(caller: &Caller, query: &MeshQuery) -> Result<(), Requ
         MeshQuery::CaConfiguration => caller.require(Operator, "", Change),
         MeshQuery::VirtualIpChange { .. } => caller.require(Mesh, "", Change),
         MeshQuery::ExportedServices | MeshQuery::ImportedServices => caller.require(Mesh, "", Read),
+        MeshQuery::Peers { .. } if caller.allows_some(Service, Change) => Ok(()),
+        MeshQuery::Peers { service } => caller.require(Service, service, Change),
         // The results are filtered instead.
         MeshQuery::ConfigEntries { .. } | MeshQuery::Intentions => Ok(()),
         MeshQuery::Intention { .. } | MeshQuery::ExactIntention { .. } => Ok(()),

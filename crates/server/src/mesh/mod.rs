@@ -40,6 +40,10 @@ pub(crate) fn source(query: &MeshQuery) -> Source<'_> {
         MeshQuery::ImportedServices => Source::Tables(&[Table::Peerings, Table::ImportedServices]),
         MeshQuery::VirtualIpChange { .. } => Source::Tables(&[Table::VirtualIps, Table::ConfigEntries]),
         MeshQuery::CaRoots | MeshQuery::CaConfiguration => Source::Tables(&[Table::MeshCa]),
+        MeshQuery::Peers { service } if service.is_empty() => {
+            Source::Tables(&[Table::Peerings, Table::ConfigEntries, Table::ServiceNames, Table::ImportedServices])
+        }
+        MeshQuery::Peers { .. } => Source::Tables(&[Table::Peerings, Table::ConfigEntries, Table::ServiceNames]),
         MeshQuery::Chain { .. } => Source::Tables(&[Table::ConfigEntries, Table::MeshCa]),
     }
 }
@@ -86,6 +90,10 @@ pub(crate) fn evaluate(
             let holders = view.virtual_ip_holders(service, addresses);
             Ok(is_known.then(|| holders.iter().map(|holder| Json::from(holder.to_string())).collect()))
         }
+        MeshQuery::Peers { service } => {
+            document(crate::peering::mesh_peers(view, service, |it| permissions::can_read_service(caller, it)))
+                .map(Some)
+        }
         MeshQuery::CaRoots => roots(view).map(Some),
         MeshQuery::CaConfiguration => ca_configuration(view).map(Some),
         MeshQuery::Chain { service, datacenter, overrides } => {
@@ -95,6 +103,11 @@ pub(crate) fn evaluate(
             Ok(Some(json!({"Chain": chain_output::document(compiled, &trust_domain)})))
         }
     }
+}
+
+/// Returns the protocol of a service.
+pub(crate) fn protocol(view: &View, service: &str) -> String {
+    graph::Entries::of(view).protocol(service)
 }
 
 fn visible_intention(caller: &Caller, found: Option<Intention>) -> Result<Option<Json>, RequestError> {

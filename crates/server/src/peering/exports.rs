@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::{CheckId, CheckServiceNode, ExportVersion, HealthCheck, ImportedService, ServiceName};
-use state::{Instance, Source, Table, View, Watches};
+use mesh_views::exports::{Exporter, mesh_gateways};
+use model::{MeshPeer, Peering, ServiceName, same_name};
+use state::{Source, Table, View, Watches};
 
 use crate::limits::{EXPORTED_INSTANCES_MAX, EXPORTED_ROWS_PER_MESSAGE, EXPORTED_SERVICES_MAX};
 use crate::mesh;
@@ -35,69 +36,45 @@ pub fn exported_services(view: &View, peer: &str) -> Vec<ServiceName> {
     names.into_iter().take(EXPORTED_SERVICES_MAX).collect()
 }
 
-fn version(view: &View, service: &ServiceName) -> ExportVersion {
-    let has_mesh = view.mesh_instances_of(service).next().is_some();
-    let mesh = if has_mesh { view.index_of(Source::Mesh(service)) } else { 0 };
-    ExportVersion(view.index_of(Source::Service(service)), mesh)
-}
-
-fn rows_of<'a>(instances: impl Iterator<Item = &'a Arc<Instance>>) -> Vec<CheckServiceNode> {
-    let exported = |instance: &Arc<Instance>| {
-        let (node, service) = (Arc::clone(&instance.node), Arc::clone(&instance.service));
-        let checks = overall_check(instance).into_iter().map(Arc::new).collect();
-        CheckServiceNode { node, service, checks }
+/// Returns the peers as the proxy of a service needs them, or as a mesh gateway does if the name is empty.
+pub(crate) fn mesh_peers(view: &View, service: &str, may_read: impl Fn(&str) -> bool) -> Vec<MeshPeer> {
+    let peer = |peering: &Arc<Peering>| {
+        let exported = exported_services(view, &peering.name).into_iter().map(|name| name.to_string());
+        let imported =
+            view.imported_services(&peering.name).filter(|it| service.is_empty() && !it.mesh_instances.is_empty());
+        MeshPeer {
+            name: peering.name.clone(),
+            roots: peering.peer_ca_pems.clone(),
+            exported: exported.filter(|it| (service.is_empty() || same_name(it, service)) && may_read(it)).collect(),
+            imported: imported.map(|it| it.service.service.to_string()).collect(),
+        }
     };
-    instances.take(EXPORTED_INSTANCES_MAX).map(exported).collect()
-}
-
-/// Combines the checks of an instance into one with the worst status. As in Consul, peers do not see the single checks.
-fn overall_check(instance: &Instance) -> Option<HealthCheck> {
-    let rank = |status: &str| match status {
-        "passing" => 0,
-        "critical" => 2,
-        _ => 1,
-    };
-    let worst = instance.checks.iter().max_by_key(|check| rank(&check.status))?;
-    let service = &instance.service;
-    Some(HealthCheck {
-        node: instance.node.node.clone(),
-        check_id: CheckId::new(format!("{}:overall-check", service.id)),
-        name: "overall-check".to_owned(),
-        status: worst.status.clone(),
-        service_id: service.id.clone(),
-        service_name: service.service.clone(),
-        service_tags: service.tags.clone(),
-        ..HealthCheck::default()
-    })
+    view.peerings().filter(|it| !it.state.is_over() && !it.peer_ca_pems.is_empty()).map(peer).collect()
 }
 
 /// Returns the changes for a peer that has `known`. Large changes are split.
 #[must_use]
-pub fn changes(view: &View, peer: &str, known: &ImportedVersions) -> Exports {
+pub fn changes(view: &View, datacenter: &str, peer: &str, known: &ImportedVersions) -> Exports {
     let exported = exported_services(view, peer);
     let removed = known.keys().filter(|name| exported.binary_search(name).is_err()).cloned().collect();
     let roots = view.mesh_ca().map(|ca| ca.roots.iter().map(|root| root.root_cert.clone()).collect());
     let mut exports = Exports { removed, roots: roots.unwrap_or_default(), ..Exports::default() };
-    let mut rows = 0;
+    if exported.is_empty() {
+        return exports;
+    }
+    let (exporter, mut rows) = (Exporter::new(view, peer, datacenter), 0);
     for service in exported {
-        let version = version(view, &service);
-        if known.get(&service) == Some(&version) {
+        let protocol = mesh::protocol(view, &service);
+        if known.get(&service) == Some(&exporter.version(&service, &protocol)) {
             continue;
         }
         if rows >= EXPORTED_ROWS_PER_MESSAGE {
             exports.has_more = true;
             break;
         }
-        let instances = rows_of(view.instances_of(&service));
-        let mesh_instances = rows_of(view.mesh_instances_of(&service));
-        rows += instances.len() + mesh_instances.len();
-        exports.services.push(ImportedService {
-            service,
-            version,
-            instances,
-            mesh_instances,
-            ..ImportedService::default()
-        });
+        let service = exporter.service(&service, &protocol, EXPORTED_INSTANCES_MAX);
+        rows += service.instances.len() + service.mesh_instances.len();
+        exports.services.push(service);
     }
     exports
 }
@@ -110,6 +87,9 @@ pub fn watches(view: &View, peer: &str) -> Watches {
     for service in exported_services(view, peer) {
         watches.extend(view.watches(Source::Service(&service)));
         watches.extend(view.watches(Source::Mesh(&service)));
+    }
+    for gateway in mesh_gateways(view) {
+        watches.extend(view.watches(Source::Service(&gateway.service.service)));
     }
     watches
 }

@@ -38,6 +38,8 @@ pub enum MeshQuery {
     CaConfiguration,
     /// Discovery chain of a service, as seen from a datacenter.
     Chain { service: ServiceName, datacenter: String, overrides: Overrides },
+    /// Peered clusters, for the proxy of a service; for a gateway if the name is empty.
+    Peers { service: String },
 }
 
 /// Check whether a service can connect to another one.

@@ -1,0 +1,131 @@
+//! Instances of an exported service, as a peer gets them.
+
+use std::sync::Arc;
+
+use connect_ca::Identity;
+use model::{
+    CONNECT_PROXY, CheckId, CheckServiceNode, ExportVersion, HealthCheck, ImportedService, MESH_GATEWAY, NodeService,
+    PeerMeta, ServiceName, Status,
+};
+use serde_json::json;
+use state::{Instance, Source, View};
+
+/// The exports to one peer.
+pub struct Exporter<'a> {
+    view: &'a View,
+    peer: &'a str,
+    datacenter: &'a str,
+    trust_domain: String,
+    gateways: Vec<&'a Arc<Instance>>,
+    /// Indexes of the services of the gateways.
+    gateway_indexes: Vec<u64>,
+}
+
+/// Returns the mesh gateways of the datacenter.
+pub fn mesh_gateways(view: &View) -> impl Iterator<Item = &Arc<Instance>> {
+    view.instances().filter(|instance| instance.service.kind == MESH_GATEWAY)
+}
+
+impl<'a> Exporter<'a> {
+    /// Creates the exports of a datacenter to a peer.
+    #[must_use]
+    pub fn new(view: &'a View, peer: &'a str, datacenter: &'a str) -> Self {
+        let gateways: Vec<_> = mesh_gateways(view).collect();
+        let gateway_indexes = gateways.iter().map(|it| view.index_of(Source::Service(&it.service.service))).collect();
+        let trust_domain = view.mesh_ca().map(|ca| ca.trust_domain()).unwrap_or_default();
+        Self { view, peer, datacenter, trust_domain, gateways, gateway_indexes }
+    }
+
+    /// Returns a version that changes whenever the result of [`Exporter::service`] does.
+    #[must_use]
+    pub fn version(&self, service: &ServiceName, protocol: &str) -> ExportVersion {
+        let of_mesh = self.view.mesh_instances_of(service).next().map_or(0, |_| {
+            let parts =
+                (self.view.index_of(Source::Mesh(service)), &self.gateway_indexes, protocol, &self.trust_domain);
+            let digest = model::digest::sha256(json!(parts).to_string());
+            digest.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
+        });
+        ExportVersion(self.view.index_of(Source::Service(service)), of_mesh)
+    }
+
+    /// Returns a service with at most `rows_max` instances, and as many mesh endpoints. These are the mesh gateways, or
+    /// without any the proxies of the service.
+    #[must_use]
+    pub fn service(&self, service: &ServiceName, protocol: &str, rows_max: usize) -> ImportedService {
+        let proxies: Vec<_> = self.view.mesh_instances_of(service).collect();
+        let mut mesh_instances: Vec<_> = if self.gateways.is_empty() || proxies.is_empty() {
+            proxies.into_iter().take(rows_max).map(|proxy| row(proxy)).collect()
+        } else {
+            let is_up = proxies.iter().any(|proxy| !proxy.checks.iter().any(|check| check.is_critical()));
+            self.gateways.iter().take(rows_max).map(|gateway| in_front_of(service, gateway, is_up)).collect()
+        };
+        let (trust_domain, datacenter) = (self.trust_domain.to_lowercase(), self.datacenter.to_owned());
+        let meta = PeerMeta {
+            server_names: vec![PeerMeta::server_name(service, self.peer, &trust_domain)],
+            uris: vec![Identity::Service { trust_domain, datacenter, name: service.to_string() }.uri()],
+            protocol: protocol.to_owned(),
+        };
+        for row in &mut mesh_instances {
+            let connect = &mut Arc::make_mut(&mut row.service).connect;
+            let mut fields = connect.as_object().cloned().unwrap_or_default();
+            fields.insert(PeerMeta::KEY.to_owned(), json!(meta));
+            *connect = fields.into();
+        }
+        ImportedService {
+            service: service.clone(),
+            version: self.version(service, protocol),
+            instances: self.view.instances_of(service).take(rows_max).map(|instance| row(instance)).collect(),
+            mesh_instances,
+            ..ImportedService::default()
+        }
+    }
+}
+
+fn row(instance: &Instance) -> CheckServiceNode {
+    let (node, service) = (Arc::clone(&instance.node), Arc::clone(&instance.service));
+    CheckServiceNode { node, service, checks: overall_check(instance).into_iter().map(Arc::new).collect() }
+}
+
+/// Returns a gateway as a proxy of a service. It is critical unless the service is up, so that callers fail over.
+fn in_front_of(service: &ServiceName, gateway: &Instance, is_up: bool) -> CheckServiceNode {
+    let own = row(gateway);
+    let (address, port) = own.address(true).unwrap_or_default();
+    let proxy = NodeService {
+        kind: CONNECT_PROXY.to_owned(),
+        id: format!("{service}-sidecar-proxy-{}", gateway.service.id).into(),
+        service: format!("{service}-sidecar-proxy").into(),
+        address: address.to_owned(),
+        port,
+        weights: gateway.service.weights,
+        proxy: json!({"DestinationServiceName": service}),
+        ..NodeService::default()
+    };
+    let of_gateway = own.checks.first().map_or(Status::Passing.as_str(), |check| &check.status);
+    let status = if is_up { of_gateway } else { Status::Critical.as_str() };
+    let checks = vec![Arc::new(check_of(gateway, &proxy, status))];
+    CheckServiceNode { node: Arc::clone(&gateway.node), service: Arc::new(proxy), checks }
+}
+
+/// Combines the checks of an instance into one with the worst status. As in Consul, peers do not see the single checks.
+fn overall_check(instance: &Instance) -> Option<HealthCheck> {
+    let rank = |status: &str| match status {
+        "passing" => 0,
+        "critical" => 2,
+        _ => 1,
+    };
+    let worst = instance.checks.iter().max_by_key(|check| rank(&check.status))?;
+    Some(check_of(instance, &instance.service, &worst.status))
+}
+
+fn check_of(instance: &Instance, service: &NodeService, status: &str) -> HealthCheck {
+    HealthCheck {
+        node: instance.node.node.clone(),
+        check_id: CheckId::new(format!("{}:overall-check", service.id)),
+        name: "overall-check".to_owned(),
+        status: status.to_owned(),
+        service_id: service.id.clone(),
+        service_name: service.service.clone(),
+        service_tags: service.tags.clone(),
+        ..HealthCheck::default()
+    }
+}
