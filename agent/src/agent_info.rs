@@ -45,6 +45,7 @@ pub(crate) fn local_settings(config: &Config, id: &NodeId, tokens: Arc<Tokens>) 
             datacenter: config.datacenter.clone(),
             tagged_addresses: Some(tagged_addresses),
             meta: Some(meta),
+            locality: config.locality.clone(),
             ..Node::default()
         },
         script_checks: config.enable_script_checks,

@@ -28,6 +28,8 @@ pub struct Config {
     pub node_id: Option<String>,
     /// Metadata of this node.
     pub node_meta: TextMap,
+    /// Region and zone of this node.
+    pub locality: Option<model::Locality>,
     /// Directory for the agent's state; `None` in development mode.
     pub data_dir: Option<PathBuf>,
     /// This agent is a server.

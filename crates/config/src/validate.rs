@@ -94,6 +94,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
         node_name: reader.some_text("node_name").unwrap_or_else(|| host.name.clone()).trim().to_owned(),
         node_id: reader.some_text("node_id").map(|id| id.to_ascii_lowercase()),
         node_meta: reader.text_map("node_meta"),
+        locality: locality(reader),
         data_dir: (!dev && !data_dir.is_empty()).then(|| PathBuf::from(data_dir)),
         server,
         bootstrap: reader.flag("bootstrap"),
@@ -180,6 +181,14 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
         ui: ui(reader, dev),
         acl: acl(reader),
     }
+}
+
+fn locality(reader: &mut Reader<'_>) -> Option<model::Locality> {
+    let (region, zone) = (reader.text("locality.region"), reader.text("locality.zone"));
+    if region.is_empty() && !zone.is_empty() {
+        reader.refuse("locality.zone", "locality.zone needs locality.region");
+    }
+    (!region.is_empty()).then_some(model::Locality { region, zone })
 }
 
 /// Reads the UI settings. As in Consul, a directory enables the UI.

@@ -10,9 +10,9 @@ use backend::query_cache::{Execution, QueryCache};
 use backend::retry::is_refusal;
 use backend::tokens::Tokens;
 use dns::{Context, DnsSettings, Draft, Lookup, Plan, Question, RecordType, Rejected, Target, Transport, answer};
-use model::{CheckServiceNode, Node, NodeName, NodeService, QueryExecution};
+use model::{CheckServiceNode, EntryKind, LocalityPolicy, Node, NodeName, NodeService, QueryExecution};
 use server::request::{
-    Action, Answer, Body, Cluster, Consistency, ErrorKind, ExecuteQuery, Form, Query, QuerySource, ReadMeta,
+    Action, Answer, Body, Cluster, Consistency, ErrorKind, ExecuteQuery, Form, MeshQuery, Query, QuerySource, ReadMeta,
     ReadOptions, Request, RequestError, Response,
 };
 use telemetry::Timer;
@@ -57,6 +57,8 @@ pub struct DnsServer {
     pub(super) tokens: Arc<Tokens>,
     /// Node name of this agent.
     node: NodeName,
+    /// Region and zone of this agent.
+    pub(super) locality: Option<model::Locality>,
     pub(super) memory: Arc<Caches>,
 }
 
@@ -79,7 +81,16 @@ impl DnsServer {
         recursors: Recursors,
         tokens: Arc<Tokens>,
     ) -> Self {
-        Self { backend, settings, freshness, recursors, tokens, node: NodeName::default(), memory: Arc::default() }
+        Self {
+            backend,
+            settings,
+            freshness,
+            recursors,
+            tokens,
+            node: NodeName::default(),
+            locality: None,
+            memory: Arc::default(),
+        }
     }
 
     /// Sets the node name, which prepared queries use to sort by distance.
@@ -131,10 +142,10 @@ impl DnsServer {
                 });
                 rows.map(|rows| self.choose(context, datacenter, &rows))
             }
-            Target::Mesh { service } => {
-                let rows = self.mesh(datacenter, service, self.settings.only_passing).await;
-                rows.map(|rows| self.choose(context, datacenter, &rows))
-            }
+            Target::Mesh { service } => match self.mesh(datacenter, service, self.settings.only_passing).await {
+                Ok(rows) => Ok(self.choose(context, datacenter, &self.nearest(datacenter, service, rows).await)),
+                Err(failure) => Err(failure),
+            },
             Target::Virtual { service } => {
                 let rows = self.mesh(datacenter, service, false).await;
                 rows.map(|rows| answer::virtual_address(context, &rows))
@@ -194,7 +205,7 @@ impl DnsServer {
             Some(port) => Arc::new(answer::at_port(Arc::unwrap_or_clone(rows), port)),
             None => rows,
         };
-        Ok(self.choose(context, datacenter, &rows))
+        Ok(self.choose(context, datacenter, &self.nearest(datacenter, service, rows).await))
     }
 
     /// Looks up the instances that provide access to a service in the mesh.
@@ -206,6 +217,42 @@ impl DnsServer {
     ) -> Result<Arc<Vec<CheckServiceNode>>, Failure> {
         let (near, meta) = Default::default();
         self.health(datacenter, Query::MeshHealth { service: service.into(), passing, near, meta }).await
+    }
+
+    /// Returns the nearest healthy instances if a service has `PrioritizeByLocality`, and otherwise all.
+    async fn nearest(
+        &self,
+        datacenter: &str,
+        service: &str,
+        rows: Arc<Vec<CheckServiceNode>>,
+    ) -> Arc<Vec<CheckServiceNode>> {
+        let is_local = datacenter.is_empty() || datacenter.eq_ignore_ascii_case(&self.settings.datacenter);
+        let Some(own) = self.locality.as_ref().filter(|_| is_local) else { return rows };
+        let usable = || rows.iter().filter(|row| dns::is_usable(row, self.settings.only_passing));
+        let nearest = usable().map(|row| own.proximity(row)).min();
+        let is_nearest = |row: &&CheckServiceNode| Some(own.proximity(row)) == nearest;
+        if usable().all(|row| is_nearest(&row)) || self.locality_policy(service).await != Some(LocalityPolicy::Failover)
+        {
+            return rows;
+        }
+        Arc::new(usable().filter(is_nearest).cloned().collect())
+    }
+
+    /// Returns the policy in the resolver of a service, or else in `proxy-defaults`. Both entries are always cached.
+    async fn locality_policy(&self, service: &str) -> Option<LocalityPolicy> {
+        for (kind, name) in [(EntryKind::ServiceResolver, service), (EntryKind::ProxyDefaults, "global")] {
+            let query = Query::Mesh(MeshQuery::ConfigEntry { kind, name: name.to_lowercase() });
+            let answer = match self.cached("", &query).await {
+                Some(answer) => answer,
+                None => self.query_servers("", query).await.map(|(_, answer)| answer),
+            };
+            if let Answer::Document(Some(entry)) = answer.ok()?
+                && let Some(policy) = LocalityPolicy::read(entry.get(LocalityPolicy::FIELD))
+            {
+                return Some(policy);
+            }
+        }
+        None
     }
 
     /// Selects the records of a service response.

@@ -23,7 +23,9 @@ pub fn server_of(config: &Config, backend: Backend, tokens: Arc<Tokens>) -> DnsS
     };
     let recursors = Recursors::new(config.recursors.iter().filter_map(resolve).collect(), config.dns.recursor_timeout)
         .in_random_order(config.dns.random_recursor);
-    DnsServer::new(backend, settings(config), freshness, recursors, tokens).on_node((*config.node_name).into())
+    let mut server = DnsServer::new(backend, settings(config), freshness, recursors, tokens);
+    server.locality.clone_from(&config.locality);
+    server.on_node((*config.node_name).into())
 }
 
 /// Returns the address of a recursor. A name is resolved once, because the system may send its queries to this agent.
@@ -41,6 +43,7 @@ impl DnsServer {
         let mut next = server_of(config, self.backend.clone(), Arc::clone(&self.tokens));
         let DnsSettings { domain, alt_domain, datacenter, .. } = self.settings.clone();
         next.settings = DnsSettings { domain, alt_domain, datacenter, ..next.settings };
+        next.locality.clone_from(&self.locality);
         next.memory = Arc::clone(&self.memory);
         next
     }

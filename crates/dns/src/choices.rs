@@ -94,7 +94,9 @@ impl Choices {
     }
 }
 
-pub(crate) fn is_usable(row: &CheckServiceNode, only_passing: bool) -> bool {
+/// Returns whether the checks of an instance let it appear in responses.
+#[must_use]
+pub fn is_usable(row: &CheckServiceNode, only_passing: bool) -> bool {
     row.checks.iter().all(|check| if only_passing { check.is_passing() } else { !check.is_critical() })
 }
 

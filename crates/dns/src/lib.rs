@@ -21,7 +21,7 @@ mod question;
 mod settings;
 mod writer;
 
-pub use choices::Choices;
+pub use choices::{Choices, is_usable};
 pub use draft::{Data, Draft, Group, Owner, Rcode, Record};
 pub use name::{Name, WrongName};
 pub use pack::{Transport, pack, request};

@@ -91,6 +91,7 @@ fn compare_service(ours: &NodeService, theirs: &NodeService, found: &mut Differe
         && is_same_map(ours.meta.as_ref(), theirs.meta.as_ref())
         && ours.port == theirs.port
         && ours.ports == theirs.ports
+        && ours.locality == theirs.locality
         && ours.weights == theirs.weights
         && ours.enable_tag_override == theirs.enable_tag_override
         && ours.proxy == theirs.proxy
@@ -124,6 +125,7 @@ fn is_same_check(entry: &CheckEntry, theirs: &HealthCheck) -> bool {
 fn is_same_node(ours: &Node, theirs: &Node) -> bool {
     ours.id.eq_ignore_ascii_case(&theirs.id)
         && ours.address == theirs.address
+        && ours.locality == theirs.locality
         && is_same_map(ours.tagged_addresses.as_ref(), theirs.tagged_addresses.as_ref())
         && is_same_map(ours.meta.as_ref(), theirs.meta.as_ref())
 }

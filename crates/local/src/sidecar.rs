@@ -54,6 +54,9 @@ pub fn definition(given: &ServiceSpec, service: &NodeService, token: &Token) -> 
     if sidecar.meta.is_none() {
         sidecar.meta.clone_from(&service.meta);
     }
+    if sidecar.locality.is_none() {
+        sidecar.locality.clone_from(&service.locality);
+    }
     if sidecar.address.is_empty() {
         sidecar.address.clone_from(&service.address);
     }

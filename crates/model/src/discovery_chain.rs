@@ -99,6 +99,8 @@ pub struct ChainTarget {
     pub subset: ChainSubset,
     /// Use of mesh gateways.
     pub mesh_gateway: ChainGateway,
+    /// Preference for near instances.
+    pub prioritize_by_locality: Option<crate::LocalityPolicy>,
     /// Server name for TLS, by which gateways choose the service.
     #[serde(rename = "SNI")]
     pub sni: String,

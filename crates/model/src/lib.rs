@@ -79,7 +79,7 @@ pub use intention::{
 pub use json::{Blob, Json, to_json};
 pub use kv::{KvChange, KvCopy, KvEntry, KvSince, KvVerb, TimedKvEntry};
 pub use kv_history::{KvHistoryLimits, KvVersion};
-pub use locality::Locality;
+pub use locality::{Locality, LocalityPolicy, Proximity};
 pub use member::{AgentMember, MemberStatus};
 pub use mesh_ca::{CaProvider, CaRoot, MeshCa};
 pub use mesh_traffic::{Calls, MeshTraffic};

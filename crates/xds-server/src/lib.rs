@@ -76,7 +76,7 @@ impl Shared {
             let paths = exposed.filter_map(|entry| exposed_path(entry.spec.as_ref()?, entry.check.exposed_port));
             Ok((service, paths.collect()))
         })?;
-        self.proxy(service, exposed_checks)
+        self.proxy(located(service, &self.local.node()), exposed_checks)
     }
 
     /// Checks that a token may represent a service.
@@ -115,6 +115,14 @@ impl Shared {
         let (datacenter, dns_domain) = (self.datacenter.clone(), self.dns_domain.clone());
         Ok(Proxy { service, datacenter, dns_domain, allows_by_default: self.allows_by_default, exposed_checks })
     }
+}
+
+/// Returns a registration with the locality of its node, unless it has its own.
+fn located(mut service: Arc<NodeService>, node: &model::Node) -> Arc<NodeService> {
+    if service.locality.is_none() && node.locality.is_some() {
+        Arc::make_mut(&mut service).locality.clone_from(&node.locality);
+    }
+    service
 }
 
 fn refusal(error: RequestError) -> Status {

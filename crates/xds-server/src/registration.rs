@@ -94,5 +94,5 @@ impl Registration {
 /// Reads the only instance in a response of `/v1/health/connect`.
 fn read(document: &[u8]) -> Option<Arc<NodeService>> {
     let rows: Vec<CheckServiceNode> = serde_json::from_slice(document).ok()?;
-    Some(rows.into_iter().next()?.service)
+    rows.into_iter().next().map(|row| crate::located(row.service, &row.node))
 }

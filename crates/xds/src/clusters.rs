@@ -1,10 +1,13 @@
 //! Clusters and their endpoints: the local service, and one cluster for each target of the upstreams.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::protection::limit;
-use model::{ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, ExposedPath, Json, Status};
+use model::{
+    ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, ExposedPath, Json, Locality, LocalityPolicy,
+    Proximity, Status,
+};
 use serde::Deserialize as _;
 use serde_json::json;
 
@@ -38,6 +41,8 @@ pub(crate) struct Endpoint {
     host: String,
     port: i64,
     weight: i64,
+    /// Only endpoints at the same distance share traffic. The others are used if these fail.
+    proximity: Proximity,
 }
 
 /// Returns all clusters.
@@ -300,7 +305,15 @@ impl TargetInputs {
         match &self.gateways {
             Some(_) if is_down(&rows) => Vec::new(),
             Some(gateways) => gateway_endpoints(snapshot, gateways),
-            None => healthy(&rows, is_remote, only_passing),
+            None => {
+                let prefers_near = !is_remote && target.prioritize_by_locality == Some(LocalityPolicy::Failover);
+                healthy_from(
+                    snapshot.proxy.service.locality.as_ref().filter(|_| prefers_near),
+                    &rows,
+                    is_remote,
+                    only_passing,
+                )
+            }
         }
     }
 }
@@ -313,11 +326,21 @@ fn gateway_endpoints(snapshot: &Snapshot<'_>, gateways: &InputKey) -> Vec<Endpoi
 
 /// Returns the healthy instances in a response of `/v1/health`.
 pub(crate) fn healthy(rows: &Json, is_remote: bool, only_passing: bool) -> Vec<Endpoint> {
-    let rows = rows.as_array().into_iter().flatten().filter_map(|row| CheckServiceNode::deserialize(row).ok());
-    rows.filter_map(|row| endpoint(&row, is_remote, only_passing)).collect()
+    healthy_from(None, rows, is_remote, only_passing)
 }
 
-fn endpoint(row: &CheckServiceNode, is_remote: bool, only_passing: bool) -> Option<Endpoint> {
+/// Like [`healthy`], with their distances from an origin.
+fn healthy_from(origin: Option<&Locality>, rows: &Json, is_remote: bool, only_passing: bool) -> Vec<Endpoint> {
+    let rows = rows.as_array().into_iter().flatten().filter_map(|row| CheckServiceNode::deserialize(row).ok());
+    rows.filter_map(|row| endpoint(&row, origin, is_remote, only_passing)).collect()
+}
+
+fn endpoint(
+    row: &CheckServiceNode,
+    origin: Option<&Locality>,
+    is_remote: bool,
+    only_passing: bool,
+) -> Option<Endpoint> {
     let service = &row.service;
     let has = |status: Status| row.checks.iter().any(|check| check.status == status.as_str());
     let weight = match (has(Status::Critical), has(Status::Warning)) {
@@ -327,7 +350,8 @@ fn endpoint(row: &CheckServiceNode, is_remote: bool, only_passing: bool) -> Opti
         _ => service.weights.passing,
     };
     let (host, port) = row.address(is_remote)?;
-    Some(Endpoint { host: host.to_owned(), port, weight: weight.max(1) })
+    let proximity = origin.map_or(Proximity::Elsewhere, |origin| origin.proximity(row));
+    Some(Endpoint { host: host.to_owned(), port, weight: weight.max(1), proximity })
 }
 
 /// Returns the input with the mesh gateways in front of the result of a prepared query, if it is called through some.
@@ -379,8 +403,14 @@ fn load_assignment(cluster: &TargetCluster) -> Json {
         let address = address(&endpoint.host, endpoint.port);
         json!({"endpoint": {"address": address}, "health_status": "HEALTHY", "load_balancing_weight": endpoint.weight})
     };
-    let endpoints: Vec<Json> = cluster.endpoints.iter().map(endpoint).collect();
-    json!({"cluster_name": cluster.name, "endpoints": [{"lb_endpoints": endpoints}]})
+    let mut groups: BTreeMap<Proximity, Vec<Json>> = BTreeMap::new();
+    for it in &cluster.endpoints {
+        groups.entry(it.proximity).or_default().push(endpoint(it));
+    }
+    let mut groups = groups.into_values();
+    let nearest = json!({"lb_endpoints": groups.next().unwrap_or_default()});
+    let others = groups.zip(1..).map(|(endpoints, priority)| json!({"lb_endpoints": endpoints, "priority": priority}));
+    json!({"cluster_name": cluster.name, "endpoints": std::iter::once(nearest).chain(others).collect::<Vec<_>>()})
 }
 
 fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster) -> Json {

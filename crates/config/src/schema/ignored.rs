@@ -14,7 +14,6 @@ const SNAPSHOT_AGENT: &str = "the agent takes no snapshots by itself; run `consu
 const MANAGED_PROXIES: &str =
     "managed proxies were removed in Consul 1.6; register sidecars with connect.sidecar_service";
 const ATLAS: &str = "the Atlas service no longer exists";
-const LOCALITY: &str = "failover does not prefer the own region or zone";
 const HCP: &str = "the HCP Consul Central service is not supported";
 const BUILT_IN: &str = "this value is fixed";
 
@@ -109,7 +108,6 @@ pub(super) static FOREIGN: &[Setting] = &[
     no_op("use_streaming_backend", Bool, "true", "There is one backend."),
     no_op("rpc.enable_streaming", Bool, "true", "There is one backend."),
     no_effect("cache", Any, "null", "the cache limits are fixed; limits.rpc_rate limits the requests to the servers"),
-    no_effect("locality", Any, "null", LOCALITY),
     refused("partition", Text, "\"default\"", ENTERPRISE),
     no_op("experiments", TextList, "[]", "There are no experiments."),
     no_effect(

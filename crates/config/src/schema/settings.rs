@@ -27,6 +27,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         "false",
         "Derive the node ID from the datacenter and node name, so that it survives the loss of the data directory.",
     ),
+    row("locality.region", Text, "\"\"", "Region of this node, for PrioritizeByLocality."),
+    row("locality.zone", Text, "\"\"", "Zone of this node within its region."),
     row("node_meta", TextMap, "{}", "Metadata of this node, as key:value pairs.").flag("node-meta").reloadable(),
     row("data_dir", Text, "\"\"", "Directory for the agent's state.").flag("data-dir"),
     row("server", Bool, "false", "Run as a server.").flag("server"),

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Json, ServiceName, WILDCARD, parse_nanos};
+use model::{ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Json, LocalityPolicy, ServiceName, WILDCARD, parse_nanos};
 use serde_json::json;
 
 use super::graph::{Entries, text};
@@ -69,6 +69,7 @@ pub(super) struct Target {
     pub(super) mesh_gateway: String,
     pub(super) subset_definition: Json,
     pub(super) external_sni: String,
+    pub(super) locality: Option<LocalityPolicy>,
 }
 
 impl Target {
@@ -375,6 +376,8 @@ impl Compiler<'_> {
         }
         target.connect_timeout = connect_timeout;
         self.add_defaults(&mut target);
+        let mut entries = entry.into_iter().chain(self.entries.get(EntryKind::ProxyDefaults, "global"));
+        target.locality = entries.find_map(|entry| LocalityPolicy::read(entry.fields.get(LocalityPolicy::FIELD)));
         let key = format!("resolver:{}", target.id());
         let field = |name: &str| entry.and_then(|entry| entry.fields.get(name)).cloned().unwrap_or_default();
         let is_plain = entry.is_none_or(|entry| entry.fields.keys().all(|field| field == "Meta"));

@@ -110,6 +110,7 @@ fn target(id: &str, target: &Target, trust_domain: &str) -> Json {
     let gateway = if target.mesh_gateway.is_empty() { json!({}) } else { json!({"Mode": target.mesh_gateway}) };
     rendered.insert("MeshGateway".to_owned(), gateway);
     rendered.insert("Subset".to_owned(), target.subset_definition.clone());
+    rendered.extend(target.locality.map(|policy| (model::LocalityPolicy::FIELD.to_owned(), json!(policy))));
     if !target.external_sni.is_empty() {
         rendered.insert("External".to_owned(), true.into());
     }
