@@ -70,6 +70,7 @@ pub use discovery_chain::{
 pub use duration::{InvalidDuration, format_duration, parse_duration, parse_nanos};
 pub use gateway::{
     GatewayLink, IngressFields, IngressListener, IngressService, Named, TerminatingFields, TerminatingService,
+    common_host,
 };
 pub use hex::hex;
 pub use ids::{CheckId, Key, NodeId, NodeName, ServerId, ServiceId, ServiceName, SessionId, Token};

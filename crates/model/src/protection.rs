@@ -10,7 +10,7 @@ mod extension;
 
 pub use crate::opaque::{decode, decode_valid, is_set, limit, setting};
 pub use destinations::Destinations;
-pub use entry::{entry_refusal, entry_warning};
+pub use entry::{denying_field, entry_refusal, entry_warning};
 pub use extension::{Direction, Extension, ExtensionKind};
 
 use crate::opaque::{plain, spellings};

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::protection::{is_set, limit};
-use model::{API_GATEWAY, EntryKind, Json, merge_header_changes};
+use model::{API_GATEWAY, EntryKind, Json, common_host, merge_header_changes};
 use serde_json::json;
 
 use crate::clusters::duration;
@@ -143,14 +143,6 @@ fn host_names(listener: &str, route: &[Json]) -> Vec<String> {
     let any = [Json::from("*")];
     let route = if route.is_empty() { &any } else { route };
     route.iter().filter_map(Json::as_str).filter_map(|route| common_host(listener, route)).collect()
-}
-
-fn common_host(listener: &str, route: &str) -> Option<String> {
-    let includes = |wide: &str, name: &str| {
-        matches!(wide, "" | "*") || wide == name || wide.strip_prefix('*').is_some_and(|suffix| name.ends_with(suffix))
-    };
-    let (listener, route) = (listener.to_ascii_lowercase(), route.to_ascii_lowercase());
-    if includes(&listener, &route) { Some(route) } else { includes(&route, &listener).then_some(listener) }
 }
 
 type Rank = (u8, Reverse<usize>, bool, Reverse<usize>, Reverse<usize>, bool);

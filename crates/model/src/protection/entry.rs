@@ -83,12 +83,21 @@ pub fn entry_warning(entry: &ConfigEntry) -> Option<String> {
     if let Some(extension) = Extension::all(&fields).find(|extension| extension.kind == ExtensionKind::Dispensable) {
         return Some(format!("the config entry {kind}/{name} has {}, which has no effect", extension.field()));
     }
-    let is_route = matches!(kind, EntryKind::HttpRoute | EntryKind::TcpRoute);
-    let names: &[&str] = if is_route { &["SDS", "ExtAuthz", "ExtProc"] } else { &["ExtAuthz"] };
-    let field = find(&fields, names, is_set).filter(|_| is_route || *kind == EntryKind::ApiGateway)?;
+    let field = denying_field(entry)?;
     Some(format!(
         "the config entry {kind}/{name} has {field}, which is not supported: the gateway denies the traffic that needs it"
     ))
+}
+
+/// Returns the field of an API gateway or route because of which the gateway denies traffic.
+#[must_use]
+pub fn denying_field(entry: &ConfigEntry) -> Option<String> {
+    let names: &[&str] = match entry.kind {
+        EntryKind::HttpRoute | EntryKind::TcpRoute => &["SDS", "ExtAuthz", "ExtProc"],
+        EntryKind::ApiGateway => &["ExtAuthz"],
+        _ => return None,
+    };
+    find(&Json::Object(entry.fields.clone()), names, is_set)
 }
 
 /// Returns the path of the first field with one of these names whose value is wanted.

@@ -57,9 +57,11 @@ pub(crate) fn evaluate(
     own_datacenter: &str,
 ) -> Result<Option<Json>, RequestError> {
     match query {
-        MeshQuery::ConfigEntry { kind, name } => view.config_entry(*kind, name).map(document).transpose(),
-        MeshQuery::ConfigEntries { kind: Some(kind) } => entries(view.config_entries_of(*kind), caller, filter),
-        MeshQuery::ConfigEntries { kind: None } => entries(view.config_entries(), caller, filter),
+        MeshQuery::ConfigEntry { kind, name } => {
+            view.config_entry(*kind, name).map(|it| with_status(view, it)).transpose()
+        }
+        MeshQuery::ConfigEntries { kind: Some(kind) } => entries(view, view.config_entries_of(*kind), caller, filter),
+        MeshQuery::ConfigEntries { kind: None } => entries(view, view.config_entries(), caller, filter),
         MeshQuery::Intentions => {
             let all = intentions::sorted(view, filter);
             let seen = all.iter().filter(|it| permissions::can_read_intention(caller, it));
@@ -125,13 +127,23 @@ fn documents<T: serde::Serialize>(values: impl Iterator<Item = T>) -> Result<Jso
     values.map(document).collect::<Result<Vec<_>, _>>().map(Value::Array)
 }
 
+fn with_status(view: &View, entry: &model::ConfigEntry) -> Result<Json, RequestError> {
+    let mut found = document(entry)?;
+    if let Some(status) = mesh_views::status::of(view, entry) {
+        found["Status"] = document(status)?;
+    }
+    Ok(found)
+}
+
 /// Returns the config entries that the caller can read and that match the filter.
 fn entries<'a>(
+    view: &View,
     all: impl Iterator<Item = &'a std::sync::Arc<model::ConfigEntry>>,
     caller: &Caller,
     filter: Option<&Filter>,
 ) -> Result<Option<Json>, RequestError> {
-    let mut found = documents(all.filter(|it| permissions::can_read_entry(caller, it.kind, &it.name)))?;
+    let readable = all.filter(|it| permissions::can_read_entry(caller, it.kind, &it.name));
+    let mut found = readable.map(|it| with_status(view, it)).collect::<Result<Json, _>>()?;
     if let (Some(filter), Some(found)) = (filter, found.as_array_mut()) {
         found.retain(|value| filter.matches(&filter::JsonRow { value, schema: &filter::CONFIG_ENTRY }));
     }
