@@ -9,6 +9,7 @@ mod intentions;
 mod nomad;
 mod protections;
 mod settings;
+mod support;
 mod traffic;
 mod transparent;
 

@@ -87,7 +87,7 @@ pub struct PrometheusTls {
 /// The part of a proxy's `Config` for the bootstrap configuration.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Settings {
+pub(crate) struct Settings {
     envoy_bootstrap_json_tpl: Option<String>,
     envoy_prometheus_bind_addr: Option<String>,
     envoy_stats_bind_addr: Option<String>,

@@ -39,5 +39,6 @@ pub use encode::EncodeError;
 pub use inputs::{ChainKey, InputKey, Inputs};
 pub use resource::{Kind, OnRejection, Resource, Version};
 pub use session::{Rejection, Session, SessionError};
+pub use settings::{proxy_keys, upstream_keys};
 pub use snapshot::{Proxy, Snapshot, affected, leads_to_others, required_inputs};
 pub use transparent::{OUTBOUND_PORT, outbound_port};

@@ -55,7 +55,17 @@ impl Snapshot<'_> {
     pub fn ignored(&self) -> Vec<String> {
         let of_upstreams = self.upstreams.iter().flat_map(|it| it.ignored.iter().map(|key| (&it.id, key)));
         let of_upstreams = of_upstreams.map(|(id, key)| format!("{key} of the upstream {id}"));
-        self.ignored.iter().cloned().chain(of_upstreams).chain(crate::peers::unreachable(self)).collect()
+        let upstreams = crate::envoy::list(&self.settings, "Upstreams");
+        let has = |field: &str| upstreams.iter().any(|it| is_set(&it[field]) && it[field] != model::DEFAULT_NAMESPACE);
+        let unsupported = ["DestinationNamespace", "DestinationPort"].into_iter().filter(|field| has(field));
+        let unsupported = unsupported.chain(is_set(&self.settings["LocalServicePorts"]).then_some("LocalServicePorts"));
+        self.ignored
+            .iter()
+            .cloned()
+            .chain(unsupported.map(str::to_owned))
+            .chain(of_upstreams)
+            .chain(crate::peers::unreachable(self))
+            .collect()
     }
 
     /// Returns the traffic that the proxy denies because it cannot enforce a setting, each with that setting.

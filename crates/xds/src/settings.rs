@@ -1,12 +1,12 @@
 //! The settings of proxies and upstreams as types. Their fields are visible only in this crate, so the compiler reports a
 //! field that nothing reads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::protection::{decode, decode_valid, is_set};
 use model::{ChainGateway, Json};
-use serde::de::Error as _;
+use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer};
 
 /// `Config` of a proxy or gateway, without the limits that all proxies share ([`model::protection::limit`]) and the
@@ -216,4 +216,50 @@ impl UpstreamConfig {
     pub(crate) fn read(config: &Json) -> Decoded<Self> {
         Decoded::new(config, &["limits", "envoy_listener_json", "envoy_cluster_json"])
     }
+}
+
+/// Returns the keys that Envoy proxies read from the `Config` of a proxy or gateway.
+#[must_use]
+pub fn proxy_keys() -> BTreeSet<&'static str> {
+    let limits = ["max_inbound_connections", "max_request_headers_kb"];
+    keys::<ProxyConfig>().iter().chain(keys::<crate::bootstrap::Settings>()).copied().chain(limits).collect()
+}
+
+/// Returns the keys that Envoy proxies read from the `Config` of an upstream.
+#[must_use]
+pub fn upstream_keys() -> BTreeSet<&'static str> {
+    keys::<UpstreamConfig>().iter().copied().collect()
+}
+
+/// Returns the names of the fields of a struct.
+fn keys<T: serde::de::DeserializeOwned>() -> &'static [&'static str] {
+    struct Recorder<'a>(&'a mut &'static [&'static str]);
+
+    impl<'de> Deserializer<'de> for Recorder<'_> {
+        type Error = serde::de::value::Error;
+
+        fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
+            Err(Self::Error::custom("there is no value"))
+        }
+
+        fn deserialize_struct<V: Visitor<'de>>(
+            self,
+            _: &'static str,
+            fields: &'static [&'static str],
+            visitor: V,
+        ) -> Result<V::Value, Self::Error> {
+            *self.0 = fields;
+            self.deserialize_any(visitor)
+        }
+
+        serde::forward_to_deserialize_any! {
+            bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct newtype_struct seq
+            tuple tuple_struct map enum identifier ignored_any
+        }
+    }
+
+    let mut fields: &[&str] = &[];
+    // It always fails, after it has recorded the names.
+    let _ = T::deserialize(Recorder(&mut fields));
+    fields
 }

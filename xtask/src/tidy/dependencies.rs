@@ -60,7 +60,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "state",
         ],
     ),
-    ("tests", &["gossip", "http-api", "load", "model", "operator", "operator-api", "serf", "xds"]),
+    ("tests", &["config", "gossip", "http-api", "load", "model", "operator", "operator-api", "serf", "xds"]),
     (
         "http-api",
         &[

@@ -80,13 +80,16 @@ pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
 #[must_use]
 pub fn entry_warning(entry: &ConfigEntry) -> Option<String> {
     let (fields, ConfigEntry { kind, name, .. }) = (Json::Object(entry.fields.clone()), entry);
-    if let Some(extension) = Extension::all(&fields).find(|extension| extension.kind == ExtensionKind::Dispensable) {
-        return Some(format!("the config entry {kind}/{name} has {}, which has no effect", extension.field()));
-    }
-    let field = denying_field(entry)?;
-    Some(format!(
-        "the config entry {kind}/{name} has {field}, which is not supported: the gateway denies the traffic that needs it"
-    ))
+    let extension = Extension::all(&fields).find(|extension| extension.kind == ExtensionKind::Dispensable);
+    let extension = extension.map(|extension| format!("{}, which has no effect", extension.field()));
+    let denying = denying_field(entry)
+        .map(|field| format!("{field}, which is not supported: the gateway denies the traffic that needs it"));
+    let ignored = super::support::ignored(entry).map(|row| {
+        let field = if row.path == "*" { "settings" } else { row.path };
+        format!("{field} without effect: {}", row.note)
+    });
+    let all: Vec<String> = extension.into_iter().chain(denying).chain(ignored).collect();
+    (!all.is_empty()).then(|| format!("the config entry {kind}/{name} has {}", all.join("; and ")))
 }
 
 /// Returns the field of an API gateway or route because of which the gateway denies traffic.
