@@ -1,7 +1,12 @@
 //! Tests with large third-party programs and the agent: a Spring Boot 3 application, Traefik's providers, the
-//! Prometheus exporter for Consul, and a Go kit program.
+//! Prometheus exporter for Consul, a Go kit program, Nomad, Vault and `OpenTofu`.
 //!
-//! `cargo xtask programs` builds them and sets their directory in `CONCORD_PROGRAMS`.
+//! `cargo xtask programs` builds or downloads them, and sets their directories in `CONCORD_PROGRAMS` and
+//! `CONCORD_DOWNLOADS`.
+
+mod nomad;
+mod opentofu;
+mod vault;
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -20,6 +25,36 @@ const TIMEOUT: Duration = Duration::from_secs(900);
 fn program(name: &str) -> PathBuf {
     let dir = std::env::var_os("CONCORD_PROGRAMS").map(PathBuf::from);
     dir.expect("CONCORD_PROGRAMS is not set: run `cargo xtask programs`").join(name)
+}
+
+/// Returns the path of a downloaded program or directory.
+fn downloaded(name: &str) -> PathBuf {
+    let dir = std::env::var_os("CONCORD_DOWNLOADS").map(PathBuf::from);
+    dir.expect("CONCORD_DOWNLOADS is not set: run `cargo xtask programs`").join(name)
+}
+
+/// Setting of an agent with ACLs, whose management token is `root`.
+const ACLS: &str =
+    r#"-hcl=acl { enabled = true default_policy = "deny" tokens { initial_management = "root" agent = "root" } }"#;
+
+/// Repeats a request with the management token until it succeeds.
+fn manage(agent: &Agent, method: &str, path: &str, body: &Value) -> Value {
+    eventually(path, Duration::from_secs(60), || {
+        let (headers, body) = ([("X-Consul-Token", "root")], body.to_string());
+        let response = http::request(agent.address().port(8500), method, path, &headers, body.as_bytes())?;
+        if response.status == 200 {
+            Ok(serde_json::from_str(&response.text()).unwrap_or_default())
+        } else {
+            Err(response.text())
+        }
+    })
+}
+
+/// Creates a token with these rules.
+fn token_with(agent: &Agent, name: &str, rules: &str) -> String {
+    manage(agent, "PUT", "/v1/acl/policy", &json!({"Name": name, "Rules": rules}));
+    let token = manage(agent, "PUT", "/v1/acl/token", &json!({"Policies": [{"Name": name}]}));
+    token["SecretID"].as_str().expect("a secret").to_owned()
 }
 
 /// A running program and its output.

@@ -16,7 +16,7 @@ pub fn is_enabled() -> bool {
 }
 
 /// Downloads packages (`NAME=VERSION`) without their dependencies, and creates the directory `target` with the named
-/// programs.
+/// programs. A name with a slash is the path of a file or directory in the packages.
 ///
 /// # Errors
 /// Fails when a package is not available or lacks a program. `target` then does not exist.
@@ -30,7 +30,8 @@ pub fn download(packages: &[&str], programs: &[&str], target: &Path) -> Result<(
     run(micromamba.env("CONDA_PKGS_DIRS", work.path().join("packages")))?;
     std::fs::create_dir(&partial)?;
     for name in programs {
-        std::fs::rename(prefix.join("bin").join(name), partial.join(name))
+        let source = if name.contains('/') { prefix.join(name) } else { prefix.join("bin").join(name) };
+        std::fs::rename(&source, partial.join(source.file_name().unwrap_or_default()))
             .with_context(|| format!("the packages do not contain {name}"))?;
     }
     Ok(std::fs::rename(partial, target)?)

@@ -6,15 +6,20 @@
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::stage::{self, Log};
-use crate::{go, tools};
+use crate::{conda, go, mesh, tools};
 
 /// Name of the cache directory, which contains the versions.
 const DIR: &str = "programs-spring-boot-3.5.16-traefik-3.7.13-consul-exporter-0.13.0-go-kit-0.13.0";
 /// Debian packages that the tests need, by program.
-const PACKAGES: &[(&str, &str)] = &[("javac", "default-jdk-headless"), ("mvn", "maven")];
+const PACKAGES: &[(&str, &str)] = &[("javac", "default-jdk-headless"), ("mvn", "maven"), ("iptables", "iptables")];
+/// Packages from conda-forge. Those of Nomad and Vault are the last ones there under an open-source license.
+const CONDA_PACKAGES: &[&str] =
+    &["nomad=1.6.3", "cni-plugins=1.3.0", "vault=v1.1.3", "opentofu=1.11.5", "terraform-provider-consul=2.23.0"];
+/// Programs and directories in these packages.
+const CONDA_FILES: &[&str] = &["nomad", "lib/cni", "vault", "tofu", "./plugins"];
 /// File name of the Spring Boot application.
 const SPRING: &str = "spring-1.jar";
 /// Directory and package of the Go programs.
@@ -42,9 +47,15 @@ fn run(log: &Log) -> Result<()> {
         let source = tools::root().join("tests/clients/tools").join(name);
         go::build(&source, package, &[], &dir.join(name))?;
     }
+    let downloaded = tools::cache()?.join("bin").join(CONDA_PACKAGES.join("-").replace('=', "-"));
+    if !downloaded.exists() {
+        ensure!(conda::is_enabled(), "Nomad, Vault and OpenTofu come from conda-forge: install micromamba");
+        conda::download(CONDA_PACKAGES, CONDA_FILES, &downloaded)?;
+    }
+    let envoy = mesh::envoy(log).context("fetching Envoy")?;
     log.run(&mut tools::build_agent())?;
     let mut command = tools::test_programs(&["programs"]);
-    command.env("CONCORD_PROGRAMS", &dir);
+    command.env("CONCORD_PROGRAMS", &dir).env("CONCORD_DOWNLOADS", downloaded).env("CONCORD_ENVOY", envoy);
     log.run(command.args(["--", "--nocapture", "--test-threads", "1"]))
 }
 
