@@ -25,7 +25,7 @@ pub use intermediate::{
     PrimaryRoots, adopt, check_intermediate, is_current, is_fresh, is_signed_by, new_intermediate, sign_intermediate,
 };
 pub use leaf::{IssuedCertificate, ServerCertificate, Signing, SigningRequest, new_request, server_certificate};
-pub use root::{activate, check_pair, cross_sign, external_root, own_root, seconds_left};
+pub use root::{activate, check_pair, cross_sign, external_root, first_certificate, own_root, seconds_left};
 pub use settings::{CaChange, CaSettings, default_config, with_defaults};
 
 /// Error for requests if the certificate authority is disabled.

@@ -139,6 +139,14 @@ pub fn seconds_left(pem: &str, now: std::time::SystemTime) -> Option<i64> {
     Some(end - i64::try_from(super::seconds(now)).ok()?)
 }
 
+/// Returns the first certificate in a text in PEM format, and nothing else; `None` if there is no valid one.
+#[must_use]
+pub fn first_certificate(text: &str) -> Option<String> {
+    let block = certificate_block(text).filter(|block| block.parse_x509().is_ok())?;
+    let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+    Some(pem::encode_config(&pem::Pem::new(block.label, block.contents), config))
+}
+
 pub(super) fn certificate_block(pem: &str) -> Option<Pem> {
     Pem::iter_from_buffer(pem.as_bytes()).filter_map(Result::ok).find(|block| block.label == "CERTIFICATE")
 }

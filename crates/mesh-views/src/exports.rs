@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use connect_ca::Identity;
 use model::{
-    CONNECT_PROXY, CheckId, CheckServiceNode, ExportVersion, HealthCheck, ImportedService, MESH_GATEWAY, NodeService,
-    PeerMeta, ServiceName, Status,
+    CONNECT_PROXY, CheckId, CheckServiceNode, EntryKind, ExportVersion, HealthCheck, ImportedService, MESH_GATEWAY,
+    NodeService, PeerMeta, ServiceName, Status,
 };
 use serde_json::json;
 use state::{Instance, Source, View};
@@ -36,14 +36,19 @@ impl<'a> Exporter<'a> {
         Self { view, peer, datacenter, trust_domain, gateways, gateway_indexes }
     }
 
+    /// Returns the instances that accept connections of the mesh for a service.
+    fn proxies(&self, service: &str) -> impl Iterator<Item = &'a Arc<Instance>> {
+        self.view.mesh_instances_of(service).chain(self.view.gateway_instances(EntryKind::TerminatingGateway, service))
+    }
+
     /// Returns a version that changes whenever the result of [`Exporter::service`] does.
     #[must_use]
     pub fn version(&self, service: &ServiceName, protocol: &str) -> ExportVersion {
-        let of_mesh = self.view.mesh_instances_of(service).next().map_or(0, |_| {
+        let of_mesh = self.proxies(service).next().map_or(0, |_| {
             let parts =
                 (self.view.index_of(Source::Mesh(service)), &self.gateway_indexes, protocol, &self.trust_domain);
             let digest = model::digest::sha256(json!(parts).to_string());
-            digest.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
+            digest.as_ref().iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
         });
         ExportVersion(self.view.index_of(Source::Service(service)), of_mesh)
     }
@@ -52,11 +57,14 @@ impl<'a> Exporter<'a> {
     /// without any the proxies of the service.
     #[must_use]
     pub fn service(&self, service: &ServiceName, protocol: &str, rows_max: usize) -> ImportedService {
-        let proxies: Vec<_> = self.view.mesh_instances_of(service).collect();
+        let proxies: Vec<_> = self.proxies(service).collect();
         let mut mesh_instances: Vec<_> = if self.gateways.is_empty() || proxies.is_empty() {
             proxies.into_iter().take(rows_max).map(|proxy| row(proxy)).collect()
         } else {
-            let is_up = proxies.iter().any(|proxy| !proxy.checks.iter().any(|check| check.is_critical()));
+            let is_healthy = |instance: &Arc<Instance>| !instance.checks.iter().any(|check| check.is_critical());
+            // A terminating gateway is healthy whatever is behind it.
+            let has_instance = self.view.instances_of(service).any(is_healthy);
+            let is_up = proxies.iter().any(|it| is_healthy(it) && (has_instance || !it.service.is_gateway()));
             self.gateways.iter().take(rows_max).map(|gateway| in_front_of(service, gateway, is_up)).collect()
         };
         let (trust_domain, datacenter) = (self.trust_domain.to_lowercase(), self.datacenter.to_owned());

@@ -89,7 +89,8 @@ impl View {
     }
 
     /// Returns whether a wildcard matches a service: it must not be a proxy, a gateway or the service of the servers.
-    fn is_ordinary(&self, service: &str) -> bool {
+    #[must_use]
+    pub fn is_ordinary(&self, service: &str) -> bool {
         !service.eq_ignore_ascii_case(SERVERS)
             && self.instances_of(service).any(|instance| instance.service.kind.is_empty())
     }

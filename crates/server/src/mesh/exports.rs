@@ -65,6 +65,16 @@ pub fn exported_services(view: &View) -> Vec<ExportedService> {
     found.into_iter().map(row).collect()
 }
 
+/// Returns whether [`exported_services`] has a service for a peer, without listing all services.
+pub(crate) fn is_exported(view: &View, service: &str, peer: &str) -> bool {
+    let entry = view.config_entries_of(EntryKind::ExportedServices).next();
+    let rows = entry.and_then(|entry| entry.fields.get("Services")?.as_array()).into_iter().flatten();
+    let covers =
+        |name: &str| if name == WILDCARD { view.is_ordinary(service) } else { model::same_name(name, service) };
+    let mut consumers = rows.filter(|row| covers(text(row, "Name"))).flat_map(|row| list(row, "Consumers"));
+    consumers.any(|consumer| peers_of(view, consumer).iter().any(|name| name == peer))
+}
+
 /// Returns the peers of a consumer, which is either a peer or a sameness group.
 fn peers_of(view: &View, consumer: &Json) -> Vec<String> {
     let group = text(consumer, "SamenessGroup");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesh_views::exports::{Exporter, mesh_gateways};
-use model::{MeshPeer, Peering, ServiceName, same_name};
+use model::{MeshPeer, Peering, ServiceName};
 use state::{Source, Table, View, Watches};
 
 use crate::limits::{EXPORTED_INSTANCES_MAX, EXPORTED_ROWS_PER_MESSAGE, EXPORTED_SERVICES_MAX};
@@ -39,17 +39,21 @@ pub fn exported_services(view: &View, peer: &str) -> Vec<ServiceName> {
 /// Returns the peers as the proxy of a service needs them, or as a mesh gateway does if the name is empty.
 pub(crate) fn mesh_peers(view: &View, service: &str, may_read: impl Fn(&str) -> bool) -> Vec<MeshPeer> {
     let peer = |peering: &Arc<Peering>| {
-        let exported = exported_services(view, &peering.name).into_iter().map(|name| name.to_string());
-        let imported =
-            view.imported_services(&peering.name).filter(|it| service.is_empty() && !it.mesh_instances.is_empty());
-        MeshPeer {
-            name: peering.name.clone(),
-            roots: peering.peer_ca_pems.clone(),
-            exported: exported.filter(|it| (service.is_empty() || same_name(it, service)) && may_read(it)).collect(),
-            imported: imported.map(|it| it.service.service.to_string()).collect(),
+        let name = peering.name.clone();
+        let mut peer = MeshPeer { name, ..MeshPeer::default() };
+        // Envoy would reject all certificates that it gets together with an invalid one.
+        peer.roots.extend(peering.peer_ca_pems.iter().filter_map(|pem| connect_ca::first_certificate(pem)));
+        if service.is_empty() {
+            peer.exported.extend(exported_services(view, &peer.name).iter().map(ToString::to_string));
+            let imported = view.imported_services(&peer.name).filter(|it| !it.mesh_instances.is_empty());
+            peer.imported.extend(imported.map(|it| it.service.service.to_string()));
+        } else if mesh::exports::is_exported(view, service, &peer.name) {
+            peer.exported.push(service.to_owned());
         }
+        peer.exported.retain(|name| may_read(name));
+        peer
     };
-    view.peerings().filter(|it| !it.state.is_over() && !it.peer_ca_pems.is_empty()).map(peer).collect()
+    view.peerings().filter(|it| !it.state.is_over()).map(peer).filter(|peer| !peer.roots.is_empty()).collect()
 }
 
 /// Returns the changes for a peer that has `known`. Large changes are split.

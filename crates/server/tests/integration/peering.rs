@@ -52,7 +52,7 @@ fn sync(from: &Fixture, to: &mut Fixture) -> Vec<String> {
         let known = peering::imported_versions(&view, &peering);
         (peering, known)
     };
-    let exports = peering::changes(&from.reader.load(), "east", &known);
+    let exports = peering::changes(&from.reader.load(), "dc1", "east", &known);
     let names = exports.services.iter().map(|service| service.service.to_string()).collect();
     if let Some(command) = peering::import(&peering, exports) {
         apply(to, &command);
@@ -115,7 +115,7 @@ fn imported_services_are_removed_with_the_peering() {
     sync(&one, &mut other);
     let view = other.reader.view();
     let peering = view.peering("west").expect("a peering");
-    let late = peering::changes(&one.reader.load(), "east", &ImportedVersions::new());
+    let late = peering::changes(&one.reader.load(), "dc1", "east", &ImportedVersions::new());
     let late = peering::import(peering, late).expect("a command");
     apply(&mut other, &peering::put(&view, peering::with_state(peering, PeeringState::Terminated)));
     assert_eq!(count(&other.rows(&of_peer("west", health("web", false)))), 0);
@@ -154,14 +154,14 @@ fn large_exports_are_split() {
     }
     export(&mut one, &["*"], "east");
     let mut known = ImportedVersions::new();
-    let first = peering::changes(&one.reader.load(), "east", &known);
+    let first = peering::changes(&one.reader.load(), "dc1", "east", &known);
     assert!(first.has_more && first.services.len() == 1000, "{}", first.services.len());
     first.add_to(&mut known);
-    let second = peering::changes(&one.reader.load(), "east", &known);
+    let second = peering::changes(&one.reader.load(), "dc1", "east", &known);
     assert_eq!((second.has_more, second.services.len()), (false, 100));
     second.add_to(&mut known);
     assert!(known.contains_key(&ServiceName::new("s7")));
-    assert!(peering::changes(&one.reader.load(), "east", &known).is_empty());
+    assert!(peering::changes(&one.reader.load(), "dc1", "east", &known).is_empty());
 }
 
 #[test]
