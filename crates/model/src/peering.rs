@@ -122,7 +122,7 @@ pub fn peering_server_name(datacenter: &str, trust_domain: &str) -> String {
 /// Returns whether a name has the form of [`peering_server_name`].
 #[must_use]
 pub fn is_peering_server_name(name: &str) -> bool {
-    matches!(name.split('.').collect::<Vec<_>>()[..], ["server", _, "peering", _, "consul"])
+    matches!(name.split('.').collect::<Vec<_>>()[..], ["server", _, "peering", .., "consul"])
 }
 
 /// A peered cluster as proxies need it.

@@ -222,8 +222,8 @@ impl Bootstrap {
             let message = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";
             let mut tls = json!({"common_tls_context": common});
             if let Some(domain) = &self.agent_trust_domain {
-                // Without this name, a server shows the certificate of its configuration.
-                tls["sni"] = model::peering_server_name(&self.datacenter, domain).into();
+                // Without such a name, a server shows the certificate of its configuration. Any datacenter will do.
+                tls["sni"] = model::peering_server_name("local", domain).into();
             }
             agent["transport_socket"] = extension("tls", message, tls);
         }
