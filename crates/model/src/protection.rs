@@ -7,6 +7,7 @@ pub mod authorization;
 mod destinations;
 mod entry;
 mod extension;
+mod headers;
 pub mod support;
 
 pub use crate::opaque::{decode, decode_valid, is_set, limit, setting};

@@ -324,9 +324,11 @@ fn header_changes(filters: &Json) -> Json {
 /// Returns where requests go; `None` without a service.
 fn action(snapshot: &Snapshot<'_>, services: &[Json]) -> Option<Json> {
     let mut clusters = Vec::new();
+    // The shares of a service are hundredths of a percent.
+    let scale = (crate::limits::WEIGHTS_MAX / (services.iter().map(weight).sum::<f64>() * 10_000.0)).min(1.0);
     for service in services {
         let Some(chain) = snapshot.chain_of(text(service, "Name")) else { continue };
-        let weight = weight(service);
+        let weight = weight(service) * scale;
         for (name, share, of_split) in routes::shares(chain) {
             let mut cluster = json!({"name": name, "weight": (weight * share * 100.0).round()});
             let changes = json!({

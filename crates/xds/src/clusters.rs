@@ -13,6 +13,7 @@ use serde_json::json;
 
 use crate::envoy::{address, any, extension, list, outbound_tls, pipe, text, this_stream};
 use crate::inputs::InputKey;
+use crate::limits::RING_SIZE_MAX;
 use crate::peers::Imported;
 use crate::settings::{DnsDiscovery, Limits, PassiveHealthCheck, UpstreamConfig, milliseconds};
 use crate::snapshot::{Role, Snapshot, Upstream};
@@ -20,6 +21,9 @@ use crate::{authorization, jwt, mesh_gateway, overrides, terminating_gateway, tr
 
 /// Default timeout for connecting.
 pub(crate) const CONNECT_TIMEOUT: &str = "5s";
+
+/// Default of Envoy for the smallest hash ring.
+const RING_SIZE_DEFAULT: u64 = 1024;
 
 /// Instances that a sidecar or gateway calls.
 #[derive(Clone, Default)]
@@ -448,12 +452,20 @@ fn add_load_balancer(cluster: &mut Json, settings: &Json) {
         "maglev" => ("MAGLEV", None),
         "least_request" => {
             let choices = settings["LeastRequestConfig"]["ChoiceCount"].as_u64().filter(|choices| *choices > 0);
-            ("LEAST_REQUEST", Some(("least_request_lb_config", json!({"choice_count": choices}))))
+            (
+                "LEAST_REQUEST",
+                Some((
+                    "least_request_lb_config",
+                    json!({"choice_count": choices.map(|it| it.clamp(2, u32::MAX.into()))}),
+                )),
+            )
         }
         "ring_hash" => {
             let size = |name: &str| settings["RingHashConfig"][name].as_u64().filter(|size| *size > 0);
-            let sizes =
-                json!({"minimum_ring_size": size("MinimumRingSize"), "maximum_ring_size": size("MaximumRingSize")});
+            // Envoy's default for the minimum may exceed a given maximum.
+            let maximum = size("MaximumRingSize").unwrap_or(RING_SIZE_MAX).min(RING_SIZE_MAX);
+            let minimum = size("MinimumRingSize").unwrap_or(RING_SIZE_DEFAULT).min(maximum);
+            let sizes = json!({"minimum_ring_size": minimum, "maximum_ring_size": maximum});
             ("RING_HASH", Some(("ring_hash_lb_config", sizes)))
         }
         _ => return,
@@ -488,13 +500,14 @@ fn outlier_detection(check: &PassiveHealthCheck) -> Json {
         max_ejection_percent,
         base_ejection_time,
     } = check;
+    let percent = |given: &Option<u32>| given.map(|percent| percent.min(100));
     json!({
         "interval": interval.given(),
         "consecutive_5xx": consecutive_5xx.or(Some(*max_failures)).filter(|failures| *failures > 0),
-        "enforcing_consecutive_5xx": enforcing_consecutive_5xx,
+        "enforcing_consecutive_5xx": percent(enforcing_consecutive_5xx),
         "consecutive_gateway_failure": consecutive_gateway_failure,
-        "enforcing_consecutive_gateway_failure": enforcing_consecutive_gateway_failure,
-        "max_ejection_percent": max_ejection_percent,
+        "enforcing_consecutive_gateway_failure": percent(enforcing_consecutive_gateway_failure),
+        "max_ejection_percent": percent(max_ejection_percent),
         // With Envoy's default of 10 percent, a service with fewer than ten instances would never lose one.
         "always_eject_one_host": *max_ejection_percent != Some(0),
         "base_ejection_time": base_ejection_time.given(),

@@ -130,6 +130,8 @@ pub(crate) fn outbound_tls_with(mesh: &Json, server_name: &str, uris: &[String],
         },
     });
     let message = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";
+    // Without a name, only connections that pass no gateway work.
+    let server_name = if server_name.len() > crate::limits::SERVER_NAME_MAX { "" } else { server_name };
     extension("tls", message, json!({"common_tls_context": common, "sni": server_name}))
 }
 

@@ -7,6 +7,7 @@ use serde_json::json;
 use crate::envoy::{extension, separate_filter, this_stream};
 use crate::inputs::InputKey;
 use crate::intentions::{HTTP_FILTER, NETWORK_FILTER};
+use crate::limits::HEADERS_KB_MAX;
 use crate::settings::{ProxyConfig, RequestNormalization, milliseconds};
 use crate::snapshot::Snapshot;
 use crate::{extensions, jwt, rate_limits, routes};
@@ -74,7 +75,7 @@ impl Inbound<'_> {
         filters.extend(manager["http_filters"].as_array().into_iter().flatten().cloned());
         manager["http_filters"] = filters.into();
         if let Some(kilobytes) = limit(&self.settings["Config"], "max_request_headers_kb") {
-            manager["max_request_headers_kb"] = kilobytes.into();
+            manager["max_request_headers_kb"] = kilobytes.min(HEADERS_KB_MAX).into();
         }
         // Callers cannot claim another identity than that of their certificate.
         let forwards = snapshot.mesh["HTTP"]["SanitizeXForwardedClientCert"] != true;
@@ -148,7 +149,7 @@ pub(crate) fn http_manager(snapshot: &Snapshot<'_>, statistics: &str, mut filter
     json!({
         "stat_prefix": statistics,
         "access_log": snapshot.access_logs(),
-        "max_request_headers_kb": limit(&snapshot.settings["Config"], "max_request_headers_kb"),
+        "max_request_headers_kb": limit(&snapshot.settings["Config"], "max_request_headers_kb").map(|it| it.min(HEADERS_KB_MAX)),
         "upgrade_configs": [{"upgrade_type": "websocket"}],
         "tracing": snapshot.config.envoy_listener_tracing_json.clone().map(|own| own.0).or_else(of_bootstrap),
         "http_filters": filters,

@@ -49,3 +49,12 @@ pub const HEADER_BYTES_MAX: u32 = 8 * 1024;
 
 /// Time after which a connection without a stream is closed.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Largest limit for the headers of a request that Envoy accepts, in kilobytes.
+pub(crate) const HEADERS_KB_MAX: u64 = 8192;
+/// Largest hash ring that Envoy accepts.
+pub(crate) const RING_SIZE_MAX: u64 = 8 << 20;
+/// Longest server name for TLS that Envoy accepts, in bytes.
+pub(crate) const SERVER_NAME_MAX: usize = 255;
+/// Largest sum of the weights of a route. Envoy accepts 32 bits.
+pub(crate) const WEIGHTS_MAX: f64 = 1e9;

@@ -75,7 +75,7 @@ fn edge_chain(snapshot: &Snapshot<'_>, listener: &GatewayListener) -> Option<Jso
             manager["xff_num_trusted_hops"] = 1.into();
             manager["preserve_external_request_id"] = true.into();
             if let Some(limit) = listener.headers_kb_max {
-                manager["max_request_headers_kb"] = limit.into();
+                manager["max_request_headers_kb"] = limit.min(crate::limits::HEADERS_KB_MAX).into();
             }
             filters::normalize_requests(snapshot, &mut manager);
             filters.push(extension("http", HTTP_MANAGER, manager));

@@ -12,13 +12,12 @@ use serde::Deserialize as _;
 use crate::clusters::{self, CONNECT_TIMEOUT, Endpoint};
 use crate::envoy::{ROOTS, outbound_tls_with};
 use crate::inputs::{InputKey, Inputs};
+use crate::limits::SERVER_NAME_MAX;
 use crate::settings::{UpstreamConfig, milliseconds};
 use crate::snapshot::{Role, Snapshot};
 
 /// URI that no certificate has. Envoy accepts any certificate if there is none to compare with.
 const NOBODY: &str = "spiffe://unknown.invalid";
-/// Maximum length of a server name in bytes.
-const SERVER_NAME_MAX: usize = 255;
 
 /// Origin of the callers that a filter chain admits.
 #[derive(Clone, Copy, Debug)]

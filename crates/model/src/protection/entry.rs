@@ -33,7 +33,7 @@ const SLASH_ACTIONS: [&str; 5] = [
 /// Treatments of headers with underscores.
 const UNDERSCORE_ACTIONS: [&str; 3] = ["ALLOW", "REJECT_REQUEST", "DROP_HEADER"];
 
-/// Returns the error for an entry with a protection that is not enforced.
+/// Returns the error for an entry with a protection that is not enforced, such as a change of headers that Envoy rejects.
 #[must_use]
 pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
     let fields = Json::Object(entry.fields.clone());
@@ -73,7 +73,7 @@ pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
         | EntryKind::ServiceRouter
         | EntryKind::ServiceSplitter => None,
     };
-    field.map(|field| refusal(&field))
+    field.map(|field| refusal(&field)).or_else(|| super::headers::refusal(&fields))
 }
 
 /// Returns the warning for an entry that is stored although a part of it is not supported.
