@@ -51,6 +51,8 @@ struct Subscription {
     suspects: BTreeSet<String>,
     /// Something may have changed since the last response.
     is_outdated: bool,
+    /// The proxy does not finish its start before it gets a response, even an empty one.
+    awaits_first: bool,
 }
 
 impl Subscription {
@@ -73,6 +75,7 @@ impl Session {
         let rejections = subscription.acknowledge(kind, &request);
         if is_first {
             subscription.wants_all = request.resource_names_subscribe.is_empty();
+            subscription.awaits_first = kind == Kind::Cluster && request.initial_resource_versions.is_empty();
             let versions = request.initial_resource_versions.into_iter();
             subscription.known = versions.map(|(name, version)| (name, Version::parse(&version))).collect();
         }
@@ -131,7 +134,7 @@ impl Session {
             let is_due = self.is_due(kind);
             let Some(subscription) = self.subscriptions.get_mut(&kind).filter(|_| is_due) else { continue };
             let (changed, removed) = subscription.update(resources(kind), may_remove);
-            if changed.is_empty() && removed.is_empty() {
+            if !std::mem::take(&mut subscription.awaits_first) && changed.is_empty() && removed.is_empty() {
                 continue;
             }
             self.responses += 1;

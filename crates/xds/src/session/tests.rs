@@ -158,3 +158,13 @@ fn only_the_invalid_filter_of_a_rejected_response_is_replaced() {
     assert!(stream.acknowledge(Kind::Filter, None).is_empty());
     assert_eq!(stream.session.rejections().map(|(_, name, _)| name).collect::<Vec<_>>(), ["a"]);
 }
+
+#[test]
+fn a_proxy_without_clusters_gets_an_empty_response_once() {
+    let mut stream = Stream::default();
+    assert_eq!(stream.subscribe(Kind::Cluster, &[]), ["cluster"]);
+    let nonce = stream.session.responses.to_string();
+    stream.session.handle(DeltaDiscoveryRequest { response_nonce: nonce, ..request(Kind::Cluster) }).unwrap();
+    stream.set(Kind::Cluster, &[]);
+    assert_eq!(stream.respond(), [""; 0]);
+}
