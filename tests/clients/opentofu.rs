@@ -53,7 +53,8 @@ resource "consul_prepared_query" "near" {
 resource "consul_config_entry" "defaults" {
   kind        = "service-defaults"
   name        = "api"
-  config_json = jsonencode({ Protocol = "http" })
+  # The provider compares with its own encoding of the entry, which has these empty objects.
+  config_json = jsonencode({ Protocol = "http", Expose = {}, MeshGateway = {}, TransparentProxy = {} })
 }
 resource "consul_config_entry" "intentions" {
   kind        = "service-intentions"
@@ -80,7 +81,8 @@ fn opentofu_applies_plans_nothing_more_and_destroys() {
         let output = command.output().expect("OpenTofu runs");
         let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         assert!(output.status.success(), "{arguments:?}: {printed}");
-        println!("tofu {}: {}", arguments[0], printed.trim().lines().last().unwrap_or_default());
+        let is_summary = |line: &&str| line.contains("complete!") || line.starts_with("No changes");
+        println!("tofu {}: {}", arguments[0], printed.lines().find(is_summary).unwrap_or_default());
     };
     tofu(&["init", &format!("-plugin-dir={}", downloaded("plugins").display())]);
     tofu(&["apply", "-auto-approve"]);

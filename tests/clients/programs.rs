@@ -241,3 +241,30 @@ fn go_kit_registers_and_discovers() {
     let services = agent.get_json("/v1/agent/services");
     assert_eq!(services["shop-1"], Value::Null);
 }
+
+#[test]
+fn the_complete_traefik_calls_a_service_of_the_mesh() {
+    let agent = Agent::server(&Program::ours(), &["-node=n1", ACLS]);
+    let (address, local) = (agent.address(), agent.address().to_string());
+    tests::proxies::http_at(address.port(5000), "api");
+    let check = json!({"TCP": address.port(21000), "Interval": "100ms"});
+    let proxy = json!({"LocalServiceAddress": local, "Config": {"bind_address": local}});
+    let tags =
+        ["traefik.enable=true", "traefik.consulcatalog.connect=true", "traefik.http.routers.api.rule=PathPrefix(`/`)"];
+    let sidecar = json!({"Port": 21000, "Proxy": proxy, "Check": check});
+    let api =
+        json!({"Name": "api", "Address": local, "Port": 5000, "Tags": tags, "Connect": {"SidecarService": sidecar}});
+    manage(&agent, "PUT", "/v1/agent/service/register", &api);
+    manage(&agent, "PUT", "/v1/connect/intentions/exact?source=traefik&destination=api", &json!({"Action": "allow"}));
+    let _proxy = tests::proxies::RunningProxy::start(&Program::ours(), &agent, &["-sidecar-for=api", "-token=root"]);
+    let rules = r#"service "traefik" { policy = "write" } service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }"#;
+    let token = token_with(&agent, "traefik", rules);
+    let mut command = Command::new(downloaded("traefik"));
+    command.args(["--global.checknewversion=false", "--global.sendanonymoususage=false"]);
+    command.arg(format!("--entrypoints.web.address={}", address.port(8000)));
+    let endpoint = [format!("endpoint.address={}", address.port(8500)), format!("endpoint.token={token}")];
+    let others = ["connectaware=true", "exposedbydefault=false", "refreshinterval=1s"].map(str::to_owned);
+    command.args(endpoint.iter().chain(&others).map(|flag| format!("--providers.consulcatalog.{flag}")));
+    let traefik = Started::new(&mut command);
+    traefik.wait_for_response(address.port(8000), "/x", |found| found.text() == "api /x");
+}

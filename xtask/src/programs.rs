@@ -16,10 +16,16 @@ const DIR: &str = "programs-spring-boot-3.5.16-traefik-3.7.13-consul-exporter-0.
 /// Debian packages that the tests need, by program.
 const PACKAGES: &[(&str, &str)] = &[("javac", "default-jdk-headless"), ("mvn", "maven"), ("iptables", "iptables")];
 /// Packages from conda-forge. Those of Nomad and Vault are the last ones there under an open-source license.
-const CONDA_PACKAGES: &[&str] =
-    &["nomad=1.6.3", "cni-plugins=1.3.0", "vault=v1.1.3", "opentofu=1.11.5", "terraform-provider-consul=2.23.0"];
+const CONDA_PACKAGES: &[&str] = &[
+    "nomad=1.6.3",
+    "cni-plugins=1.3.0",
+    "vault=v1.1.3",
+    "opentofu=1.11.5",
+    "terraform-provider-consul=2.23.0",
+    "traefik=3.7.1",
+];
 /// Programs and directories in these packages.
-const CONDA_FILES: &[&str] = &["nomad", "lib/cni", "vault", "tofu", "./plugins"];
+const CONDA_FILES: &[&str] = &["nomad", "lib/cni", "vault", "tofu", "./plugins", "traefik"];
 /// File name of the Spring Boot application.
 const SPRING: &str = "spring-1.jar";
 /// Directory and package of the Go programs.
@@ -49,7 +55,7 @@ fn run(log: &Log) -> Result<()> {
     }
     let downloaded = tools::cache()?.join("bin").join(CONDA_PACKAGES.join("-").replace('=', "-"));
     if !downloaded.exists() {
-        ensure!(conda::is_enabled(), "Nomad, Vault and OpenTofu come from conda-forge: install micromamba");
+        ensure!(conda::is_enabled(), "Nomad, Vault, OpenTofu and Traefik come from conda-forge: install micromamba");
         conda::download(CONDA_PACKAGES, CONDA_FILES, &downloaded)?;
     }
     let envoy = mesh::envoy(log).context("fetching Envoy")?;
