@@ -11,6 +11,23 @@ use crate::{GRPC, TIMEOUT, set_entry, until_response};
 
 /// An address that this machine does not have, as that of a host is in a bridge.
 const HOST: &str = "192.0.2.1";
+/// Setting of an agent with ACLs, whose management token is `root`.
+pub const ACLS: &str = r#"-hcl=acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#;
+
+/// Repeats a request with a token until it succeeds.
+pub fn call(agent: &Agent, token: &str, method: &str, path: &str, body: &Value) -> http::Response {
+    eventually(path, TIMEOUT, || {
+        let (headers, body) = ([("X-Consul-Token", token)], body.to_string());
+        let response = http::request(agent.address().port(8500), method, path, &headers, body.as_bytes())?;
+        if response.status == 200 { Ok(response) } else { Err(response.text()) }
+    })
+}
+
+/// Creates a token with the identity of a service.
+pub fn token_of(agent: &Agent, service: &str) -> String {
+    let token = call(agent, "root", "PUT", "/v1/acl/token", &json!({"ServiceIdentities": [{"ServiceName": service}]}));
+    token.json()["SecretID"].as_str().expect("a secret").to_owned()
+}
 
 #[test]
 fn a_sidecar_reaches_its_agent_through_a_relative_socket() {
@@ -58,6 +75,24 @@ fn a_sidecar_reaches_its_agent_through_a_relative_socket() {
 }
 
 #[test]
+fn a_server_shows_its_configured_certificate_unless_a_proxy_trusts_the_mesh() {
+    let (authority, dir) = (tests::pki::TestCa::new("Test CA"), tempfile::tempdir().expect("a folder"));
+    authority.issue("server", &["localhost"], 2090);
+    let agent =
+        Agent::server(&Program::ours(), &[&format!("-hcl=tls {{ grpc {{ {} }} }}", authority.config("server"))]);
+    let port = format!("-grpc-addr=https://{}", agent.address().port(8503));
+    let ca = format!("-grpc-ca-file={}", authority.path("ca.pem").display());
+    echo_at(agent.address().port(5000));
+    register(&agent, "api", 5000, 21000, &[]);
+    register(&agent, "web", 81, 21001, &[("api", 9001)]);
+    let api = RunningEnvoy::start_as(&agent, &["-sidecar-for=api", &port, &ca], 19000, dir.path());
+    let web = RunningEnvoy::start_as(&agent, &["-sidecar-for=web", &port], 19001, dir.path());
+    eventually("web reaches api", TIMEOUT, || {
+        connect(agent.address().port(9001)).map_err(|error| error + &api.log() + &web.log())
+    });
+}
+
+#[test]
 fn gateways_listen_on_their_bind_addresses() {
     let (agent, dir) = (Agent::server(&Program::ours(), &["-node=n1", GRPC]), tempfile::tempdir().expect("a folder"));
     let address = agent.address();
@@ -85,15 +120,8 @@ fn gateways_listen_on_their_bind_addresses() {
 
 #[test]
 fn the_token_of_a_service_is_enough_for_the_bootstrap_configuration() {
-    let acls = r#"-hcl=acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#;
-    let agent = Agent::server(&Program::ours(), &[GRPC, acls]);
-    let call = |token: &str, method: &str, path: &str, body: &Value| {
-        eventually(path, TIMEOUT, || {
-            let (headers, body) = ([("X-Consul-Token", token)], body.to_string());
-            let response = http::request(agent.address().port(8500), method, path, &headers, body.as_bytes())?;
-            if response.status == 200 { Ok(response) } else { Err(response.text()) }
-        })
-    };
+    let agent = Agent::server(&Program::ours(), &[GRPC, ACLS]);
+    let call = |token: &str, method: &str, path: &str, body: &Value| call(&agent, token, method, path, body);
     call(
         "root",
         "PUT",
@@ -112,4 +140,76 @@ fn the_token_of_a_service_is_enough_for_the_bootstrap_configuration() {
     call("root", "PUT", "/v1/config", &provider);
     call(token, "GET", "/v1/config/jwt-provider/login", &Value::Null);
     assert_eq!(agent.get_json("/v1/config/jwt-provider"), json!([]));
+}
+
+#[test]
+fn a_terminating_gateway_represents_what_the_token_of_its_registration_may() {
+    let (agent, dir) = (Agent::server(&Program::ours(), &[GRPC, ACLS]), tempfile::tempdir().expect("a folder"));
+    let (address, local) = (agent.address(), agent.address().to_string());
+    let put = |path: &str, body: Value| call(&agent, "root", "PUT", path, &body);
+    echo_at(address.port(5000));
+    put("/v1/catalog/register", json!({"Node": "old", "Address": local, "Service": {"Service": "db", "Port": 5000}}));
+    put("/v1/config", json!({"Kind": "terminating-gateway", "Name": "exit", "Services": [{"Name": "db"}]}));
+    put("/v1/connect/intentions/exact?source=web&destination=db", json!({"Action": "allow"}));
+    let upstreams = json!([{"DestinationName": "db", "LocalBindAddress": local, "LocalBindPort": 9001}]);
+    let proxy = json!({"DestinationServiceName": "web", "Upstreams": upstreams});
+    let web = json!({"Kind": "connect-proxy", "Name": "web-proxy", "Address": local, "Port": 21000, "Proxy": proxy});
+    put("/v1/agent/service/register", web);
+    let _web = RunningEnvoy::start_as(&agent, &["-proxy-id=web-proxy", "-token=root"], 19000, dir.path());
+
+    let own = token_of(&agent, "exit");
+    let gateway = json!({"Kind": "terminating-gateway", "Name": "exit", "Address": local, "Port": 8443});
+    call(&agent, &own, "PUT", "/v1/agent/service/register", &gateway);
+    let flags = ["-gateway=terminating", "-proxy-id=exit", "-token", &own];
+    let _exit = RunningEnvoy::start_as(&agent, &flags, 19001, dir.path());
+    eventually("the certificate is refused", TIMEOUT, || match agent.log() {
+        log if log.lines().any(|line| line.contains("LeafOf") && line.contains("Permission denied")) => Ok(()),
+        log => Err(log),
+    });
+    put("/v1/agent/service/register", gateway);
+    eventually("web reaches db", TIMEOUT, || connect(address.port(9001)));
+}
+
+#[test]
+fn services_and_tasks_log_in_with_the_binding_rules_of_nomad() {
+    let (agent, signer) = (Agent::server(&Program::ours(), &[ACLS]), tests::jwt::Signer::new());
+    let put = |path: &str, body: Value| call(&agent, "root", "PUT", path, &body);
+    let keys = signer.key_set();
+    let nomad = tests::https::HttpsServer::start(move |_| (200, keys.clone()));
+    let claims = ["nomad_namespace", "nomad_job_id", "nomad_task", "nomad_service"];
+    let config = json!({
+        "JWKSURL": nomad.url() + "/.well-known/jwks.json", "JWKSCACert": nomad.ca(), "JWTSupportedAlgs": ["ES256"],
+        "BoundAudiences": ["consul.io"], "ClaimMappings": std::collections::BTreeMap::from(claims.map(|it| (it, it))),
+    });
+    put("/v1/acl/auth-method", json!({"Name": "nomad", "Type": "jwt", "TokenLocality": "local", "Config": config}));
+    put("/v1/acl/policy", json!({"Name": "tasks", "Rules": r#"key_prefix "" { policy = "read" }"#}));
+    put("/v1/acl/role", json!({"Name": "nomad-default-tasks", "Policies": [{"Name": "tasks"}]}));
+    for (kind, name, selector) in [
+        ("service", "${value.nomad_service}", r#""nomad_service" in value"#),
+        ("role", "nomad-${value.nomad_namespace}-tasks", r#""nomad_service" not in value"#),
+    ] {
+        let rule = json!({"AuthMethod": "nomad", "BindType": kind, "BindName": name, "Selector": selector});
+        put("/v1/acl/binding-rule", rule);
+    }
+    put("/v1/kv/setting", json!(1));
+    // Returns the statuses of what only a service may do, and of what only a task may do.
+    let statuses = |claim: &str| {
+        let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
+        let claims = json!({
+            "aud": "consul.io", "iat": now, "nomad_namespace": "default", "nomad_job_id": "shop", claim: "web",
+        });
+        let login = json!({"AuthMethod": "nomad", "BearerToken": signer.sign(&claims), "Meta": {"node_id": "n"}});
+        let token = call(&agent, "", "POST", "/v1/acl/login", &login).json();
+        let token = token["SecretID"].as_str().expect("a secret");
+        call(&agent, token, "GET", "/v1/acl/token/self?stale", &Value::Null);
+        let statuses = [("PUT", "/v1/agent/service/register"), ("GET", "/v1/kv/setting")].map(|(method, path)| {
+            let headers = [("X-Consul-Token", token)];
+            let response = http::request(agent.address().port(8500), method, path, &headers, br#"{"Name": "web"}"#);
+            response.expect("a response").status
+        });
+        call(&agent, token, "POST", "/v1/acl/logout", &Value::Null);
+        statuses
+    };
+    assert_eq!(statuses("nomad_service"), [200, 403]);
+    assert_eq!(statuses("nomad_task"), [403, 200]);
 }

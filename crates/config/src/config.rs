@@ -28,6 +28,8 @@ pub struct Config {
     pub node_id: Option<String>,
     /// Metadata of this node.
     pub node_meta: TextMap,
+    /// Region and zone of this node.
+    pub locality: Option<model::Locality>,
     /// Directory for the agent's state; `None` in development mode.
     pub data_dir: Option<PathBuf>,
     /// This agent is a server.
@@ -340,6 +342,8 @@ pub struct GossipTiming {
 pub struct Connect {
     /// Enable the certificate authority on the servers.
     pub enabled: bool,
+    /// Provider of a new authority.
+    pub ca_provider: model::CaProvider,
     /// Settings of a new authority, under the names of the API.
     pub ca_config: serde_json::Map<String, serde_json::Value>,
     /// Config entries that the leader creates if they do not exist.

@@ -72,21 +72,27 @@ pub use discovery_chain::{
 pub use duration::{InvalidDuration, format_duration, parse_duration, parse_nanos};
 pub use gateway::{
     GatewayLink, IngressFields, IngressListener, IngressService, Named, TerminatingFields, TerminatingService,
+    common_host,
 };
 pub use hex::hex;
 pub use ids::{CheckId, Key, NodeId, NodeName, ServerId, ServiceId, ServiceName, SessionId, Token};
-pub use intention::{DEFAULT_NAMESPACE, Intention, IntentionSide, WILDCARD, qualified_name, same_name, split_name};
+pub use intention::{
+    ConnectVerdict, DEFAULT_NAMESPACE, Intention, IntentionSide, WILDCARD, qualified_name, same_name, split_name,
+};
 pub use json::{Blob, Json, to_json};
 pub use kv::{KvChange, KvCopy, KvEntry, KvSince, KvVerb, TimedKvEntry};
 pub use kv_history::{KvHistoryLimits, KvVersion};
-pub use locality::Locality;
+pub use locality::{Locality, LocalityPolicy, Proximity};
 pub use member::{AgentMember, MemberStatus};
-pub use mesh_ca::{CaRoot, MeshCa};
+pub use mesh_ca::{CaProvider, CaRoot, MeshCa};
 pub use mesh_traffic::{Calls, MeshTraffic};
 pub use meta::{InvalidMeta, META_VALUE_MAX, validate_meta};
 pub use node::Node;
 pub use operator::{RaftConfiguration, RaftServer};
-pub use peering::{ExportVersion, ImportedService, Peering, PeeringState};
+pub use peering::{
+    ExportVersion, ImportedService, MeshPeer, PeerMeta, Peering, PeeringState, is_peering_server_name,
+    peering_server_name,
+};
 pub use port::{InvalidPorts, ServicePort, default_port, validate_ports};
 pub use prepared_query::{
     NAME_PREFIX_MATCH, PreparedQuery, QueryDns, QueryExecution, QueryFailover, QueryTarget, QueryTemplate, ServiceQuery,

@@ -4,11 +4,15 @@
 //! so proxies also deny the traffic that such a setting concerns.
 
 pub mod authorization;
+mod destinations;
 mod entry;
 mod extension;
+mod headers;
+pub mod support;
 
 pub use crate::opaque::{decode, decode_valid, is_set, limit, setting};
-pub use entry::{entry_refusal, entry_warning};
+pub use destinations::Destinations;
+pub use entry::{denying_field, entry_refusal, entry_warning};
 pub use extension::{Direction, Extension, ExtensionKind};
 
 use crate::opaque::{plain, spellings};

@@ -76,13 +76,34 @@ impl Shared {
             let paths = exposed.filter_map(|entry| exposed_path(entry.spec.as_ref()?, entry.check.exposed_port));
             Ok((service, paths.collect()))
         })?;
-        self.proxy(service, exposed_checks)
+        self.proxy(located(service, &self.local.node()), exposed_checks)
     }
 
     /// Checks that a token may represent a service.
     async fn authorize(&self, token: &Token, service: &str) -> Result<(), Status> {
         let caller = self.acl_resolver.caller(token).await.map_err(refusal)?;
         caller.require(Resource::Service, service, Level::Write).map_err(refusal)
+    }
+
+    /// Returns the token with which a proxy requests the certificate of a service.
+    ///
+    /// As in Consul, a terminating gateway may also represent the services that the token of its registration may. Nomad
+    /// registers gateways with its own token, and gives Envoy one that only covers the gateway.
+    async fn signing_token(&self, own: &Token, proxy: &str, service: &str) -> Token {
+        if proxy == service || self.authorize(own, service).await.is_ok() || self.authorize(own, proxy).await.is_err() {
+            return own.clone();
+        }
+        let of_registrations: Vec<Token> = self.local.with_registry(|registry| {
+            let gateways = registry.services().values().filter(|it| it.service.kind == model::TERMINATING_GATEWAY);
+            let named = gateways.filter(|it| model::same_name(&it.service.service, proxy));
+            named.map(|it| it.token.clone()).filter(|token| !token.secret().is_empty()).collect()
+        });
+        for token in of_registrations {
+            if self.authorize(&token, service).await.is_ok() {
+                return token;
+            }
+        }
+        own.clone()
     }
 
     /// Returns the proxy of a registration.
@@ -94,6 +115,14 @@ impl Shared {
         let (datacenter, dns_domain) = (self.datacenter.clone(), self.dns_domain.clone());
         Ok(Proxy { service, datacenter, dns_domain, allows_by_default: self.allows_by_default, exposed_checks })
     }
+}
+
+/// Returns a registration with the locality of its node, unless it has its own.
+fn located(mut service: Arc<NodeService>, node: &model::Node) -> Arc<NodeService> {
+    if service.locality.is_none() && node.locality.is_some() {
+        Arc::make_mut(&mut service).locality.clone_from(&node.locality);
+    }
+    service
 }
 
 fn refusal(error: RequestError) -> Status {

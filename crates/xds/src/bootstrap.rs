@@ -87,7 +87,7 @@ pub struct PrometheusTls {
 /// The part of a proxy's `Config` for the bootstrap configuration.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Settings {
+pub(crate) struct Settings {
     envoy_bootstrap_json_tpl: Option<String>,
     envoy_prometheus_bind_addr: Option<String>,
     envoy_stats_bind_addr: Option<String>,
@@ -220,7 +220,12 @@ impl Bootstrap {
             let parameters = json!({"tls_maximum_protocol_version": "TLSv1_3"});
             let common = json!({"tls_params": parameters, "validation_context": validation, "alpn_protocols": ["h2"]});
             let message = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";
-            agent["transport_socket"] = extension("tls", message, json!({"common_tls_context": common}));
+            let mut tls = json!({"common_tls_context": common});
+            if let Some(domain) = &self.agent_trust_domain {
+                // Without such a name, a server shows the certificate of its configuration. Any datacenter will do.
+                tls["sni"] = model::peering_server_name("local", domain).into();
+            }
+            agent["transport_socket"] = extension("tls", message, tls);
         }
         agent
     }

@@ -1,21 +1,29 @@
 //! Clusters and their endpoints: the local service, and one cluster for each target of the upstreams.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::protection::limit;
-use model::{ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, ExposedPath, Json, Status};
+use model::{
+    ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, ExposedPath, Json, Locality, LocalityPolicy,
+    Proximity, Status,
+};
 use serde::Deserialize as _;
 use serde_json::json;
 
 use crate::envoy::{address, any, extension, list, outbound_tls, pipe, text, this_stream};
 use crate::inputs::InputKey;
+use crate::limits::RING_SIZE_MAX;
+use crate::peers::Imported;
 use crate::settings::{DnsDiscovery, Limits, PassiveHealthCheck, UpstreamConfig, milliseconds};
 use crate::snapshot::{Role, Snapshot, Upstream};
 use crate::{authorization, jwt, mesh_gateway, overrides, terminating_gateway, transparent};
 
 /// Default timeout for connecting.
 pub(crate) const CONNECT_TIMEOUT: &str = "5s";
+
+/// Default of Envoy for the smallest hash ring.
+const RING_SIZE_DEFAULT: u64 = 1024;
 
 /// Instances that a sidecar or gateway calls.
 #[derive(Clone, Default)]
@@ -37,6 +45,8 @@ pub(crate) struct Endpoint {
     host: String,
     port: i64,
     weight: i64,
+    /// Only endpoints at the same distance share traffic. The others are used if these fail.
+    proximity: Proximity,
 }
 
 /// Returns all clusters.
@@ -123,11 +133,13 @@ pub(crate) fn with_protocol(mut cluster: Json, protocol: &str) -> Json {
 
 /// Returns the name of the cluster for a target. Overrides of the caller make another cluster.
 fn target_name(chain: &DiscoveryChain, target: &ChainTarget) -> String {
-    match chain.customization_hash.as_str() {
-        // It has neither a name nor a cluster, but Envoy rejects all routes if one names no cluster.
-        _ if !target.peer.is_empty() => format!("peer~{}~{}", target.peer, target.service),
+    let name = match target.peer.as_str() {
         "" => target.name.clone(),
-        hash => format!("{hash}~{}", target.name),
+        peer => format!("peer~{peer}~{}", target.service),
+    };
+    match chain.customization_hash.as_str() {
+        "" => name,
+        hash => format!("{hash}~{name}"),
     }
 }
 
@@ -179,8 +191,20 @@ fn chain_targets(snapshot: &Snapshot<'_>, upstream: &Upstream, chain: &Discovery
         let Some(first) = chain.targets.get(&resolver.target) else { continue };
         let has_failover = resolver.targets().nth(1).is_some();
         for (at, target) in resolver.targets().enumerate() {
-            // Services of peered clusters are reached through their gateways only.
-            let Some(target) = chain.targets.get(target).filter(|target| target.peer.is_empty()) else { continue };
+            let Some(target) = chain.targets.get(target) else { continue };
+            let (tls, endpoints) = if target.peer.is_empty() {
+                let uris = [snapshot.uri(&target.service, &target.datacenter)];
+                let endpoints = TargetInputs::new(snapshot, target, has_failover).endpoints(snapshot, target);
+                (outbound_tls(&snapshot.mesh, &target.sni, &uris), endpoints)
+            } else {
+                let imported = Imported::new(snapshot, &target.peer, &target.service);
+                let direct = imported.endpoints();
+                let gateways = gateways_to_peer(snapshot, target).filter(|_| !direct.is_empty());
+                (
+                    imported.tls(&snapshot.mesh),
+                    gateways.map_or(direct, |gateways| gateway_endpoints(snapshot, &gateways)),
+                )
+            };
             let name = target_name(chain, first);
             clusters.push(TargetCluster {
                 name: if has_failover { failover_name(at, &name) } else { name },
@@ -188,9 +212,9 @@ fn chain_targets(snapshot: &Snapshot<'_>, upstream: &Upstream, chain: &Discovery
                 protocol: chain.protocol.clone(),
                 connect_timeout: resolver.connect_timeout.clone(),
                 load_balancer: node.load_balancer.clone(),
-                tls: outbound_tls(&snapshot.mesh, &target.sni, &[snapshot.uri(&target.service, &target.datacenter)]),
+                tls,
                 options: Json::Null,
-                endpoints: TargetInputs::new(snapshot, target, has_failover).endpoints(snapshot, target),
+                endpoints,
             });
         }
     }
@@ -206,7 +230,7 @@ fn failover_cluster(chain: &DiscoveryChain, resolver: &ChainResolver) -> Option<
     // Without a second target there is no failover.
     resolver.targets().nth(1)?;
     let name = cluster_of(chain, resolver)?;
-    let is_reachable = |(_, id): &(usize, &str)| chain.targets.get(*id).is_some_and(|target| target.peer.is_empty());
+    let is_reachable = |(_, id): &(usize, &str)| chain.targets.contains_key(*id);
     let targets = resolver.targets().enumerate().filter(is_reachable);
     let first = target_name(chain, chain.targets.get(&resolver.target)?);
     let names: Vec<String> = targets.map(|(at, _)| failover_name(at, &first)).collect();
@@ -223,7 +247,12 @@ pub(crate) fn inputs(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Vec<InputK
     let mut keys = Vec::new();
     for resolver in chain.nodes.values().filter_map(|node| node.resolver.as_ref()) {
         let has_failover = resolver.targets().nth(1).is_some();
-        for target in resolver.targets().filter_map(|id| chain.targets.get(id)).filter(|it| it.peer.is_empty()) {
+        for target in resolver.targets().filter_map(|id| chain.targets.get(id)) {
+            if !target.peer.is_empty() {
+                keys.push(Imported::input(&target.peer, &target.service));
+                keys.extend(gateways_to_peer(snapshot, target));
+                continue;
+            }
             let TargetInputs { gateways, instances, outside } = TargetInputs::new(snapshot, target, has_failover);
             keys.extend([gateways, instances, outside].into_iter().flatten());
         }
@@ -239,6 +268,11 @@ fn gateways(snapshot: &Snapshot<'_>, mode: &str, datacenter: &str) -> Option<Inp
         "remote" if datacenter != own => Some(InputKey::Gateways { datacenter: datacenter.to_owned() }),
         _ => None,
     }
+}
+
+/// Returns the input with the local mesh gateways if a service of a peer is called through them.
+fn gateways_to_peer(snapshot: &Snapshot<'_>, target: &ChainTarget) -> Option<InputKey> {
+    (target.mesh_gateway.mode == "local").then(|| InputKey::Gateways { datacenter: snapshot.proxy.datacenter.clone() })
 }
 
 /// The inputs of a target. A gateway is healthy whatever is behind it, so a failover also needs the instances there.
@@ -275,7 +309,15 @@ impl TargetInputs {
         match &self.gateways {
             Some(_) if is_down(&rows) => Vec::new(),
             Some(gateways) => gateway_endpoints(snapshot, gateways),
-            None => healthy(&rows, is_remote, only_passing),
+            None => {
+                let prefers_near = !is_remote && target.prioritize_by_locality == Some(LocalityPolicy::Failover);
+                healthy_from(
+                    snapshot.proxy.service.locality.as_ref().filter(|_| prefers_near),
+                    &rows,
+                    is_remote,
+                    only_passing,
+                )
+            }
         }
     }
 }
@@ -288,11 +330,21 @@ fn gateway_endpoints(snapshot: &Snapshot<'_>, gateways: &InputKey) -> Vec<Endpoi
 
 /// Returns the healthy instances in a response of `/v1/health`.
 pub(crate) fn healthy(rows: &Json, is_remote: bool, only_passing: bool) -> Vec<Endpoint> {
-    let rows = rows.as_array().into_iter().flatten().filter_map(|row| CheckServiceNode::deserialize(row).ok());
-    rows.filter_map(|row| endpoint(&row, is_remote, only_passing)).collect()
+    healthy_from(None, rows, is_remote, only_passing)
 }
 
-fn endpoint(row: &CheckServiceNode, is_remote: bool, only_passing: bool) -> Option<Endpoint> {
+/// Like [`healthy`], with their distances from an origin.
+fn healthy_from(origin: Option<&Locality>, rows: &Json, is_remote: bool, only_passing: bool) -> Vec<Endpoint> {
+    let rows = rows.as_array().into_iter().flatten().filter_map(|row| CheckServiceNode::deserialize(row).ok());
+    rows.filter_map(|row| endpoint(&row, origin, is_remote, only_passing)).collect()
+}
+
+fn endpoint(
+    row: &CheckServiceNode,
+    origin: Option<&Locality>,
+    is_remote: bool,
+    only_passing: bool,
+) -> Option<Endpoint> {
     let service = &row.service;
     let has = |status: Status| row.checks.iter().any(|check| check.status == status.as_str());
     let weight = match (has(Status::Critical), has(Status::Warning)) {
@@ -302,7 +354,8 @@ fn endpoint(row: &CheckServiceNode, is_remote: bool, only_passing: bool) -> Opti
         _ => service.weights.passing,
     };
     let (host, port) = row.address(is_remote)?;
-    Some(Endpoint { host: host.to_owned(), port, weight: weight.max(1) })
+    let proximity = origin.map_or(Proximity::Elsewhere, |origin| origin.proximity(row));
+    Some(Endpoint { host: host.to_owned(), port, weight: weight.max(1), proximity })
 }
 
 /// Returns the input with the mesh gateways in front of the result of a prepared query, if it is called through some.
@@ -354,8 +407,14 @@ fn load_assignment(cluster: &TargetCluster) -> Json {
         let address = address(&endpoint.host, endpoint.port);
         json!({"endpoint": {"address": address}, "health_status": "HEALTHY", "load_balancing_weight": endpoint.weight})
     };
-    let endpoints: Vec<Json> = cluster.endpoints.iter().map(endpoint).collect();
-    json!({"cluster_name": cluster.name, "endpoints": [{"lb_endpoints": endpoints}]})
+    let mut groups: BTreeMap<Proximity, Vec<Json>> = BTreeMap::new();
+    for it in &cluster.endpoints {
+        groups.entry(it.proximity).or_default().push(endpoint(it));
+    }
+    let mut groups = groups.into_values();
+    let nearest = json!({"lb_endpoints": groups.next().unwrap_or_default()});
+    let others = groups.zip(1..).map(|(endpoints, priority)| json!({"lb_endpoints": endpoints, "priority": priority}));
+    json!({"cluster_name": cluster.name, "endpoints": std::iter::once(nearest).chain(others).collect::<Vec<_>>()})
 }
 
 fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster) -> Json {
@@ -393,12 +452,20 @@ fn add_load_balancer(cluster: &mut Json, settings: &Json) {
         "maglev" => ("MAGLEV", None),
         "least_request" => {
             let choices = settings["LeastRequestConfig"]["ChoiceCount"].as_u64().filter(|choices| *choices > 0);
-            ("LEAST_REQUEST", Some(("least_request_lb_config", json!({"choice_count": choices}))))
+            (
+                "LEAST_REQUEST",
+                Some((
+                    "least_request_lb_config",
+                    json!({"choice_count": choices.map(|it| it.clamp(2, u32::MAX.into()))}),
+                )),
+            )
         }
         "ring_hash" => {
             let size = |name: &str| settings["RingHashConfig"][name].as_u64().filter(|size| *size > 0);
-            let sizes =
-                json!({"minimum_ring_size": size("MinimumRingSize"), "maximum_ring_size": size("MaximumRingSize")});
+            // Envoy's default for the minimum may exceed a given maximum.
+            let maximum = size("MaximumRingSize").unwrap_or(RING_SIZE_MAX).min(RING_SIZE_MAX);
+            let minimum = size("MinimumRingSize").unwrap_or(RING_SIZE_DEFAULT).min(maximum);
+            let sizes = json!({"minimum_ring_size": minimum, "maximum_ring_size": maximum});
             ("RING_HASH", Some(("ring_hash_lb_config", sizes)))
         }
         _ => return,
@@ -433,13 +500,14 @@ fn outlier_detection(check: &PassiveHealthCheck) -> Json {
         max_ejection_percent,
         base_ejection_time,
     } = check;
+    let percent = |given: &Option<u32>| given.map(|percent| percent.min(100));
     json!({
         "interval": interval.given(),
         "consecutive_5xx": consecutive_5xx.or(Some(*max_failures)).filter(|failures| *failures > 0),
-        "enforcing_consecutive_5xx": enforcing_consecutive_5xx,
+        "enforcing_consecutive_5xx": percent(enforcing_consecutive_5xx),
         "consecutive_gateway_failure": consecutive_gateway_failure,
-        "enforcing_consecutive_gateway_failure": enforcing_consecutive_gateway_failure,
-        "max_ejection_percent": max_ejection_percent,
+        "enforcing_consecutive_gateway_failure": percent(enforcing_consecutive_gateway_failure),
+        "max_ejection_percent": percent(max_ejection_percent),
         // With Envoy's default of 10 percent, a service with fewer than ten instances would never lose one.
         "always_eject_one_host": *max_ejection_percent != Some(0),
         "base_ejection_time": base_ejection_time.given(),

@@ -27,6 +27,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         "false",
         "Derive the node ID from the datacenter and node name, so that it survives the loss of the data directory.",
     ),
+    row("locality.region", Text, "\"\"", "Region of this node, for PrioritizeByLocality."),
+    row("locality.zone", Text, "\"\"", "Zone of this node within its region."),
     row("node_meta", TextMap, "{}", "Metadata of this node, as key:value pairs.").flag("node-meta").reloadable(),
     row("data_dir", Text, "\"\"", "Directory for the agent's state.").flag("data-dir"),
     row("server", Bool, "false", "Run as a server.").flag("server"),
@@ -231,7 +233,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("raft_snapshot_interval", Duration, "\"5s\"", "Interval for checking whether a Raft snapshot is due.").reloadable(),
     row("raft_trailing_logs", Int, "10240", "Number of Raft log entries to keep after a snapshot.").reloadable(),
     row("connect.enabled", Bool, "true", "Enable the certificate authority of the service mesh (servers only)."),
-    row("connect.ca_provider", Text, "\"\"", "Provider of the certificate authority: consul, the built-in one."),
+    row("connect.ca_provider", Text, "\"\"", "Provider of a new certificate authority: consul, the built-in one, or vault."),
     row("connect.ca_config", Any, "{}", "Settings of a new certificate authority; use the API to change them later."),
     row(
         "default_intention_policy",

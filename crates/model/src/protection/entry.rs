@@ -33,7 +33,7 @@ const SLASH_ACTIONS: [&str; 5] = [
 /// Treatments of headers with underscores.
 const UNDERSCORE_ACTIONS: [&str; 3] = ["ALLOW", "REJECT_REQUEST", "DROP_HEADER"];
 
-/// Returns the error for an entry with a protection that is not enforced.
+/// Returns the error for an entry with a protection that is not enforced, such as a change of headers that Envoy rejects.
 #[must_use]
 pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
     let fields = Json::Object(entry.fields.clone());
@@ -73,22 +73,34 @@ pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
         | EntryKind::ServiceRouter
         | EntryKind::ServiceSplitter => None,
     };
-    field.map(|field| refusal(&field))
+    field.map(|field| refusal(&field)).or_else(|| super::headers::refusal(&fields))
 }
 
 /// Returns the warning for an entry that is stored although a part of it is not supported.
 #[must_use]
 pub fn entry_warning(entry: &ConfigEntry) -> Option<String> {
     let (fields, ConfigEntry { kind, name, .. }) = (Json::Object(entry.fields.clone()), entry);
-    if let Some(extension) = Extension::all(&fields).find(|extension| extension.kind == ExtensionKind::Dispensable) {
-        return Some(format!("the config entry {kind}/{name} has {}, which has no effect", extension.field()));
-    }
-    let is_route = matches!(kind, EntryKind::HttpRoute | EntryKind::TcpRoute);
-    let names: &[&str] = if is_route { &["SDS", "ExtAuthz", "ExtProc"] } else { &["ExtAuthz"] };
-    let field = find(&fields, names, is_set).filter(|_| is_route || *kind == EntryKind::ApiGateway)?;
-    Some(format!(
-        "the config entry {kind}/{name} has {field}, which is not supported: the gateway denies the traffic that needs it"
-    ))
+    let extension = Extension::all(&fields).find(|extension| extension.kind == ExtensionKind::Dispensable);
+    let extension = extension.map(|extension| format!("{}, which has no effect", extension.field()));
+    let denying = denying_field(entry)
+        .map(|field| format!("{field}, which is not supported: the gateway denies the traffic that needs it"));
+    let ignored = super::support::ignored(entry).map(|row| {
+        let field = if row.path == "*" { "settings" } else { row.path };
+        format!("{field} without effect: {}", row.note)
+    });
+    let all: Vec<String> = extension.into_iter().chain(denying).chain(ignored).collect();
+    (!all.is_empty()).then(|| format!("the config entry {kind}/{name} has {}", all.join("; and ")))
+}
+
+/// Returns the field of an API gateway or route because of which the gateway denies traffic.
+#[must_use]
+pub fn denying_field(entry: &ConfigEntry) -> Option<String> {
+    let names: &[&str] = match entry.kind {
+        EntryKind::HttpRoute | EntryKind::TcpRoute => &["SDS", "ExtAuthz", "ExtProc"],
+        EntryKind::ApiGateway => &["ExtAuthz"],
+        _ => return None,
+    };
+    find(&Json::Object(entry.fields.clone()), names, is_set)
 }
 
 /// Returns the path of the first field with one of these names whose value is wanted.

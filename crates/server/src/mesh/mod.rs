@@ -40,6 +40,10 @@ pub(crate) fn source(query: &MeshQuery) -> Source<'_> {
         MeshQuery::ImportedServices => Source::Tables(&[Table::Peerings, Table::ImportedServices]),
         MeshQuery::VirtualIpChange { .. } => Source::Tables(&[Table::VirtualIps, Table::ConfigEntries]),
         MeshQuery::CaRoots | MeshQuery::CaConfiguration => Source::Tables(&[Table::MeshCa]),
+        MeshQuery::Peers { service } if service.is_empty() => {
+            Source::Tables(&[Table::Peerings, Table::ConfigEntries, Table::ServiceNames, Table::ImportedServices])
+        }
+        MeshQuery::Peers { .. } => Source::Tables(&[Table::Peerings, Table::ConfigEntries, Table::ServiceNames]),
         MeshQuery::Chain { .. } => Source::Tables(&[Table::ConfigEntries, Table::MeshCa]),
     }
 }
@@ -53,9 +57,11 @@ pub(crate) fn evaluate(
     own_datacenter: &str,
 ) -> Result<Option<Json>, RequestError> {
     match query {
-        MeshQuery::ConfigEntry { kind, name } => view.config_entry(*kind, name).map(document).transpose(),
-        MeshQuery::ConfigEntries { kind: Some(kind) } => entries(view.config_entries_of(*kind), caller, filter),
-        MeshQuery::ConfigEntries { kind: None } => entries(view.config_entries(), caller, filter),
+        MeshQuery::ConfigEntry { kind, name } => {
+            view.config_entry(*kind, name).map(|it| with_status(view, it)).transpose()
+        }
+        MeshQuery::ConfigEntries { kind: Some(kind) } => entries(view, view.config_entries_of(*kind), caller, filter),
+        MeshQuery::ConfigEntries { kind: None } => entries(view, view.config_entries(), caller, filter),
         MeshQuery::Intentions => {
             let all = intentions::sorted(view, filter);
             let seen = all.iter().filter(|it| permissions::can_read_intention(caller, it));
@@ -86,6 +92,10 @@ pub(crate) fn evaluate(
             let holders = view.virtual_ip_holders(service, addresses);
             Ok(is_known.then(|| holders.iter().map(|holder| Json::from(holder.to_string())).collect()))
         }
+        MeshQuery::Peers { service } => {
+            document(crate::peering::mesh_peers(view, service, |it| permissions::can_read_service(caller, it)))
+                .map(Some)
+        }
         MeshQuery::CaRoots => roots(view).map(Some),
         MeshQuery::CaConfiguration => ca_configuration(view).map(Some),
         MeshQuery::Chain { service, datacenter, overrides } => {
@@ -95,6 +105,11 @@ pub(crate) fn evaluate(
             Ok(Some(json!({"Chain": chain_output::document(compiled, &trust_domain)})))
         }
     }
+}
+
+/// Returns the protocol of a service.
+pub(crate) fn protocol(view: &View, service: &str) -> String {
+    graph::Entries::of(view).protocol(service)
 }
 
 fn visible_intention(caller: &Caller, found: Option<Intention>) -> Result<Option<Json>, RequestError> {
@@ -112,13 +127,23 @@ fn documents<T: serde::Serialize>(values: impl Iterator<Item = T>) -> Result<Jso
     values.map(document).collect::<Result<Vec<_>, _>>().map(Value::Array)
 }
 
+fn with_status(view: &View, entry: &model::ConfigEntry) -> Result<Json, RequestError> {
+    let mut found = document(entry)?;
+    if let Some(status) = mesh_views::status::of(view, entry) {
+        found["Status"] = document(status)?;
+    }
+    Ok(found)
+}
+
 /// Returns the config entries that the caller can read and that match the filter.
 fn entries<'a>(
+    view: &View,
     all: impl Iterator<Item = &'a std::sync::Arc<model::ConfigEntry>>,
     caller: &Caller,
     filter: Option<&Filter>,
 ) -> Result<Option<Json>, RequestError> {
-    let mut found = documents(all.filter(|it| permissions::can_read_entry(caller, it.kind, &it.name)))?;
+    let readable = all.filter(|it| permissions::can_read_entry(caller, it.kind, &it.name));
+    let mut found = readable.map(|it| with_status(view, it)).collect::<Result<Json, _>>()?;
     if let (Some(filter), Some(found)) = (filter, found.as_array_mut()) {
         found.retain(|value| filter.matches(&filter::JsonRow { value, schema: &filter::CONFIG_ENTRY }));
     }
@@ -150,7 +175,7 @@ fn ca_configuration(view: &View) -> Result<Json, RequestError> {
     let mut config = ca.config.clone();
     config.sort_all_objects();
     Ok(json!({
-        "Provider": "consul",
+        "Provider": ca.provider().as_str(),
         "Config": config,
         "State": ca.state,
         "ForceWithoutCrossSigning": ca.force_without_cross_signing,
