@@ -39,6 +39,8 @@ pub struct Bootstrap {
     pub agent_ca: Option<String>,
     /// Trust domain of the mesh if `agent_ca` has its roots, which also sign the certificates of all services.
     pub agent_trust_domain: Option<String>,
+    /// Node name of the agent, if the token may read it. Without it, the certificate of any agent is accepted.
+    pub agent_node: Option<String>,
     /// Address that answers `/ready`; `None` if health checks connect to the listener, as those of sidecars do.
     pub ready: Option<SocketAddr>,
     /// Address of Envoy's administration interface.
@@ -211,9 +213,17 @@ impl Bootstrap {
         if let Some(roots) = &self.agent_ca {
             let mut validation = json!({"trusted_ca": {"inline_string": roots}});
             if let Some(domain) = &self.agent_trust_domain {
+                let own = |name: &String| {
+                    let (trust_domain, datacenter, name) = (domain.clone(), self.datacenter.clone(), name.clone());
+                    json!({"exact": connect_ca::Identity::Agent { trust_domain, datacenter, name }.uri()})
+                };
+                let client = self
+                    .agent_node
+                    .as_ref()
+                    .map_or_else(|| json!({"prefix": format!("spiffe://{domain}/agent/")}), own);
                 validation["match_typed_subject_alt_names"] = json!([
                     {"san_type": "URI", "matcher": {"exact": format!("spiffe://{domain}")}},
-                    {"san_type": "URI", "matcher": {"prefix": format!("spiffe://{domain}/agent/")}},
+                    {"san_type": "URI", "matcher": client},
                 ]);
             }
             // Without this, Envoy connects with TLS 1.2 only.
@@ -390,6 +400,7 @@ mod tests {
             prometheus: Prometheus::default(),
             agent_ca: None,
             agent_trust_domain: None,
+            agent_node: None,
             ready: None,
             admin: ([127, 0, 0, 1], 19_000).into(),
             admin_access_log: "/dev/null".to_owned(),
@@ -408,6 +419,16 @@ mod tests {
         let agent = &document["static_resources"]["clusters"][0];
         assert_eq!((&agent["name"], &agent["type"]), (&json!("local_agent"), &json!("STATIC")));
         assert!(document.get("stats_sinks").is_none());
+    }
+
+    #[test]
+    fn another_agent_cannot_pose_as_that_of_the_proxy() {
+        let text = |text: &str| Some(text.to_owned());
+        let (agent_ca, agent_trust_domain, agent_node) = (text("roots"), text("a.consul"), text("n1"));
+        let cluster =
+            Bootstrap { agent_ca, agent_trust_domain, agent_node, ..bootstrap(json!({})) }.agent_cluster().to_string();
+        assert!(cluster.contains(r#""exact":"spiffe://a.consul/agent/client/dc/dc1/id/n1""#), "{cluster}");
+        assert!(!cluster.contains("prefix"), "{cluster}");
     }
 
     #[test]

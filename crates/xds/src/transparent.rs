@@ -30,6 +30,8 @@ pub(crate) struct Dialed {
     virtual_addresses: Vec<IpAddr>,
     /// Addresses of the instances that callers may choose themselves.
     instances: Vec<IpAddr>,
+    /// Addresses that another service also claims. Connections to them are closed.
+    contested: Vec<IpAddr>,
 }
 
 /// Returns the inputs of a transparent proxy.
@@ -71,19 +73,31 @@ pub(crate) fn dialed(snapshot: &Snapshot<'_>) -> Vec<Dialed> {
     };
     let allocated: Vec<Vec<IpAddr>> =
         services.iter().map(|(_, rows)| claim(tagged(rows, VIRTUAL_ADDRESS_TAG))).collect();
+    // Any service can name any address, so none may win.
+    let shared = claimed_twice(services.iter().map(|(_, rows)| tagged(rows, PLATFORM_ADDRESS_TAG)));
     let mut all = Vec::new();
     for ((service, rows), mut virtual_addresses) in services.into_iter().zip(allocated) {
-        virtual_addresses.extend(claim(tagged(&rows, PLATFORM_ADDRESS_TAG)));
+        let of_platform = claim(tagged(&rows, PLATFORM_ADDRESS_TAG));
+        let (contested, uncontested): (Vec<_>, Vec<_>) = of_platform.into_iter().partition(|it| shared.contains(it));
+        virtual_addresses.extend(uncontested);
         let own = defaults.as_array().into_iter().flatten().find(|entry| same_name(text(entry, "Name"), &service));
         let is_direct = |row: &&CheckServiceNode| {
             [&row.service.proxy, own.unwrap_or(&Json::Null), &global].into_iter().any(|it| read(it).dialed_directly)
         };
         let instances = claim(rows.iter().filter(is_direct).filter_map(|row| Some(row.address(false)?.0)).collect());
-        if !virtual_addresses.is_empty() || !instances.is_empty() {
-            all.push(Dialed { service, virtual_addresses, instances });
+        if !virtual_addresses.is_empty() || !instances.is_empty() || !contested.is_empty() {
+            all.push(Dialed { service, virtual_addresses, instances, contested });
         }
     }
     all
+}
+
+/// Returns the addresses that are in more than one of the lists.
+fn claimed_twice<'a>(claims: impl Iterator<Item = Vec<&'a str>>) -> BTreeSet<IpAddr> {
+    let distinct =
+        |hosts: Vec<&str>| hosts.into_iter().filter_map(|host| host.parse().ok()).collect::<BTreeSet<IpAddr>>();
+    let mut seen = BTreeSet::new();
+    claims.flat_map(distinct).filter(|address| !seen.insert(*address)).collect()
 }
 
 fn tagged<'r>(rows: &'r [CheckServiceNode], tag: &str) -> Vec<&'r str> {
@@ -118,7 +132,8 @@ pub(crate) fn listener(snapshot: &Snapshot<'_>) -> Option<Json> {
         (!ranges.is_empty()).then(|| json!({"filter_chain_match": {"prefix_ranges": ranges}, "filters": filters}))
     };
     let mut chains = Vec::new();
-    for Dialed { service, virtual_addresses, instances } in snapshot.dialed.as_ref()? {
+    for Dialed { service, virtual_addresses, instances, contested } in snapshot.dialed.as_ref()? {
+        chains.extend(chain(contested, None));
         let upstream = snapshot.upstream(service);
         chains.extend(chain(virtual_addresses, upstream.and_then(|it| listeners::upstream_filters(snapshot, it))));
         let may_connect = snapshot.enforcer(&snapshot.settings).blocks_upstream(&Json::Null, false).is_none();
@@ -171,4 +186,15 @@ pub(crate) fn clusters(snapshot: &Snapshot<'_>) -> Vec<Json> {
         found
     });
     direct.chain(may_leave_mesh(snapshot).then(|| cluster(OUTSIDE))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_of_two_services_belongs_to_neither() {
+        let claims = [vec!["10.0.0.1", "10.0.0.1", "10.0.0.2"], vec!["10.0.0.2", "10.0.0.3"]];
+        assert_eq!(claimed_twice(claims.into_iter()), [IpAddr::from([10, 0, 0, 2])].into());
+    }
 }

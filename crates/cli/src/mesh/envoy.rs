@@ -232,6 +232,7 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String
         agent,
         agent_ca,
         agent_trust_domain,
+        agent_node: this_agent["Config"]["NodeName"].as_str().map(str::to_owned),
         ready: ready_address(parsed, &registration)?,
         admin,
         admin_access_log: parsed.text("admin-access-log-path").unwrap_or("/dev/null").to_owned(),
