@@ -65,10 +65,16 @@ fn upstreams_reach_a_peer_through_mesh_gateways_as_far_as_its_intentions_and_exp
     let until = |port, path: &str, wanted: &str| until_response(west.address().port(port), path, &[], wanted);
     until(9001, "/x", "200 api /x");
     until(9002, "/x", "200 api /x");
-    for gateway in &gateways {
-        assert_ne!(gateway.metric("tcp.mesh_gateway_peering.downstream_cx_total"), Ok(0));
-    }
-    assert!(west.log().contains("the upstream private of the peer east"), "{}", west.log());
+    eventually("both gateways are used, and the missing upstream is logged", TIMEOUT, || {
+        until(9001, "/x", "200 api /x");
+        let counts = gateways.each_ref().map(|it| it.metric("tcp.mesh_gateway_peering.downstream_cx_total"));
+        let is_logged = west.log().contains("the upstream private of the peer east");
+        if is_logged && matches!(counts, [Ok(1..), Ok(1..)]) {
+            Ok(())
+        } else {
+            Err(format!("{counts:?}\n{}", west.log()))
+        }
+    });
 
     let set_sources =
         |sources: Value| set_entry(&east, &entry("service-intentions", "api", json!({"Sources": sources})));

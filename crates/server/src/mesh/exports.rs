@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use filter::{Filter, Leaf, Row};
-use model::{EntryKind, Json, WILDCARD};
+use model::{EntryKind, Json, MeshPeer, Peering, WILDCARD};
 use serde::Serialize;
 use state::{Imported, View};
 
 use super::entry_rules::list;
 use super::graph::text;
 use super::sameness;
+use crate::limits::EXPORTED_SERVICES_MAX;
 
 /// Row of `/v1/exported-services`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -65,8 +66,30 @@ pub fn exported_services(view: &View) -> Vec<ExportedService> {
     found.into_iter().map(row).collect()
 }
 
+/// Returns the peers as the proxy of a service needs them, or as a mesh gateway does if the name is empty.
+pub(super) fn mesh_peers(view: &View, service: &str, may_read: impl Fn(&str) -> bool) -> Vec<MeshPeer> {
+    let peer = |peering: &Arc<Peering>| {
+        let name = peering.name.clone();
+        let mut peer = MeshPeer { name, ..MeshPeer::default() };
+        // Envoy would reject all certificates that it gets together with an invalid one.
+        peer.roots.extend(peering.peer_ca_pems.iter().filter_map(|pem| connect_ca::first_certificate(pem)));
+        if service.is_empty() {
+            let exported = exported_services(view).into_iter().filter(|it| it.consumers.peers.contains(&peering.name));
+            let exported = exported.map(|it| it.service).filter(|name| view.instances_of(name).next().is_some());
+            peer.exported.extend(exported.take(EXPORTED_SERVICES_MAX));
+            let imported = view.imported_services(&peer.name).filter(|it| !it.mesh_instances.is_empty());
+            peer.imported.extend(imported.map(|it| it.service.service.to_string()));
+        } else if is_exported(view, service, &peer.name) {
+            peer.exported.push(service.to_owned());
+        }
+        peer.exported.retain(|name| may_read(name));
+        peer
+    };
+    view.peerings().filter(|it| !it.state.is_over()).map(peer).filter(|peer| !peer.roots.is_empty()).collect()
+}
+
 /// Returns whether [`exported_services`] has a service for a peer, without listing all services.
-pub(crate) fn is_exported(view: &View, service: &str, peer: &str) -> bool {
+fn is_exported(view: &View, service: &str, peer: &str) -> bool {
     let entry = view.config_entries_of(EntryKind::ExportedServices).next();
     let rows = entry.and_then(|entry| entry.fields.get("Services")?.as_array()).into_iter().flatten();
     let covers =

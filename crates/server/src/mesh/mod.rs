@@ -93,8 +93,7 @@ pub(crate) fn evaluate(
             Ok(is_known.then(|| holders.iter().map(|holder| Json::from(holder.to_string())).collect()))
         }
         MeshQuery::Peers { service } => {
-            document(crate::peering::mesh_peers(view, service, |it| permissions::can_read_service(caller, it)))
-                .map(Some)
+            document(exports::mesh_peers(view, service, |it| permissions::can_read_service(caller, it))).map(Some)
         }
         MeshQuery::CaRoots => roots(view).map(Some),
         MeshQuery::CaConfiguration => ca_configuration(view).map(Some),

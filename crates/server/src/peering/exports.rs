@@ -1,10 +1,9 @@
 //! Services exported to a peer: those in the `exported-services` config entry, with their instances.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use mesh_views::exports::{Exporter, mesh_gateways};
-use model::{MeshPeer, Peering, ServiceName};
+use model::ServiceName;
 use state::{Source, Table, View, Watches};
 
 use crate::limits::{EXPORTED_INSTANCES_MAX, EXPORTED_ROWS_PER_MESSAGE, EXPORTED_SERVICES_MAX};
@@ -34,26 +33,6 @@ pub fn exported_services(view: &View, peer: &str) -> Vec<ServiceName> {
     let named = |name: &str| view.instances_of(name).next().map(|instance| instance.service.service.clone());
     let names: BTreeSet<ServiceName> = exported.filter_map(|exported| named(&exported.service)).collect();
     names.into_iter().take(EXPORTED_SERVICES_MAX).collect()
-}
-
-/// Returns the peers as the proxy of a service needs them, or as a mesh gateway does if the name is empty.
-pub(crate) fn mesh_peers(view: &View, service: &str, may_read: impl Fn(&str) -> bool) -> Vec<MeshPeer> {
-    let peer = |peering: &Arc<Peering>| {
-        let name = peering.name.clone();
-        let mut peer = MeshPeer { name, ..MeshPeer::default() };
-        // Envoy would reject all certificates that it gets together with an invalid one.
-        peer.roots.extend(peering.peer_ca_pems.iter().filter_map(|pem| connect_ca::first_certificate(pem)));
-        if service.is_empty() {
-            peer.exported.extend(exported_services(view, &peer.name).iter().map(ToString::to_string));
-            let imported = view.imported_services(&peer.name).filter(|it| !it.mesh_instances.is_empty());
-            peer.imported.extend(imported.map(|it| it.service.service.to_string()));
-        } else if mesh::exports::is_exported(view, service, &peer.name) {
-            peer.exported.push(service.to_owned());
-        }
-        peer.exported.retain(|name| may_read(name));
-        peer
-    };
-    view.peerings().filter(|it| !it.state.is_over()).map(peer).filter(|peer| !peer.roots.is_empty()).collect()
 }
 
 /// Returns the changes for a peer that has `known`. Large changes are split.

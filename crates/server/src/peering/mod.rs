@@ -11,7 +11,6 @@ mod token;
 
 pub(crate) use documents::{evaluate, source};
 pub use exchange::{Admission, admit, import, imported_versions};
-pub(crate) use exports::mesh_peers;
 pub use exports::{changes, exported_services, watches};
 pub use rules::{Local, TokenRequest, delete, establish, generate, put, remove, trust, with_state};
 pub use token::PeeringToken;
