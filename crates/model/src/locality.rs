@@ -28,7 +28,7 @@ pub enum Proximity {
 }
 
 impl Locality {
-    /// Returns the distance to an instance, which is where its node is unless it has a locality of its own.
+    /// Returns the distance to an instance, which is where its node is unless it has its own locality.
     #[must_use]
     pub fn proximity(&self, row: &CheckServiceNode) -> Proximity {
         match row.service.locality.as_ref().or(row.node.locality.as_ref()) {
