@@ -220,3 +220,51 @@ fn a_terminating_gateway_connects_services_of_the_mesh_with_others() {
         Err(_) => Ok(()),
     });
 }
+
+#[test]
+fn the_status_says_why_a_route_is_not_used() {
+    let agent = Agent::server(&Program::ours(), &[]);
+    let reasons = |kind: &str, name: &str| {
+        let entry = agent.get_json(&format!("/v1/config/{kind}/{name}"));
+        let conditions = entry["Status"]["Conditions"].as_array().into_iter().flatten();
+        conditions.filter_map(|condition| condition["Reason"].as_str()).collect::<Vec<_>>().join(" ")
+    };
+    let parents = json!([{"Kind": "api-gateway", "Name": "edge"}]);
+    for name in ["first", "second"] {
+        set_entry(
+            &agent,
+            &json!({"Kind": "tcp-route", "Name": name, "Parents": parents, "Services": [{"Name": "db"}]}),
+        );
+    }
+    assert_eq!(reasons("tcp-route", "first"), "Accepted GatewayNotFound");
+    let tls = json!({"Certificates": [{"Kind": "inline-certificate", "Name": "missing"}]});
+    let listeners = json!([
+        {"Name": "plain", "Port": 5432, "Protocol": "tcp"},
+        {"Name": "web", "Port": 8443, "Protocol": "http", "Hostname": "*.example.com", "TLS": tls},
+    ]);
+    set_entry(&agent, &json!({"Kind": "api-gateway", "Name": "edge", "Listeners": listeners}));
+    let of_gateway = "InvalidCertificates ResolvedRefs RouteConflict InvalidCertificateRef NoConflict";
+    assert_eq!(reasons("api-gateway", "edge"), of_gateway);
+    assert_eq!(
+        [reasons("tcp-route", "first"), reasons("tcp-route", "second")],
+        ["Accepted Bound", "Accepted FailedToBind"]
+    );
+    set_entry(&agent, &json!({"Kind": "service-defaults", "Name": "api", "Protocol": "http"}));
+    for (host, rule, wanted) in [
+        ("shop.example.com", json!({"Services": [{"Name": "api"}]}), "Accepted Bound"),
+        ("shop.example.org", json!({}), "NoUpstreamServicesTargeted FailedToBind"),
+        (
+            "a.example.com",
+            json!({"Services": [{"Name": "api"}], "Filters": {"ExtAuthz": {"Enabled": true}}}),
+            "UnsupportedValue Bound",
+        ),
+    ] {
+        set_entry(
+            &agent,
+            &json!({"Kind": "http-route", "Name": "shop", "Parents": parents, "Hostnames": [host], "Rules": [rule]}),
+        );
+        assert_eq!(reasons("http-route", "shop"), wanted);
+    }
+    // An entry can be written as it was read.
+    set_entry(&agent, &agent.get_json("/v1/config/api-gateway/edge"));
+}
