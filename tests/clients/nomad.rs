@@ -1,5 +1,5 @@
 //! Nomad with ACLs: services, checks, a rolling deployment, sidecars in bridge mode, and the three kinds of gateways.
-//! It runs in namespaces of its own, which requires root. Its tasks are plain processes instead of containers.
+//! It runs in its own namespaces, which requires root. Its tasks are plain processes instead of containers.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -6,12 +6,16 @@ mod gateways;
 mod grpc;
 mod hostile;
 mod intentions;
+mod locality;
 mod nomad;
+mod peering;
 mod protections;
+mod random;
 mod settings;
 mod support;
 mod traffic;
 mod transparent;
+mod vault;
 
 use std::net::SocketAddr;
 use std::path::Path;

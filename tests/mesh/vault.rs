@@ -1,0 +1,216 @@
+//! Vault as the certificate authority, with a simulated Vault. `cargo xtask programs` tests a real one.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, SystemTime};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, IsCa, Issuer, KeyPair, PublicKeyData,
+    SanType, SubjectPublicKeyInfo,
+};
+use serde_json::{Value, json};
+use tests::https::{HttpsServer, Request};
+use tests::proxies::{RunningEnvoy, connect, echo_at, register};
+use tests::{Agent, Program, eventually};
+use x509_parser::pem::Pem;
+
+use crate::{GRPC, TIMEOUT};
+
+/// State of a Vault with several issuers for each mount, as since version 1.11.
+#[derive(Default)]
+struct Mounts {
+    /// Certificates and keys of the default issuers.
+    issuers: BTreeMap<String, (String, KeyPair)>,
+    new_key: Option<KeyPair>,
+    new_certificate: String,
+    renewals: usize,
+    /// URI that it adds to leaf certificates.
+    extra_uri: Option<&'static str>,
+}
+
+impl Mounts {
+    fn sign(&self, mount: &str, key: &impl PublicKeyData, params: &CertificateParams) -> Value {
+        let (certificate, own_key) = &self.issuers[mount];
+        let issuer = Issuer::from_ca_cert_pem(certificate, own_key).expect("an issuer");
+        let signed = params.signed_by(key, &issuer).expect("a certificate").pem();
+        json!({"certificate": signed.trim(), "issuing_ca": certificate.trim()})
+    }
+
+    fn handle(&mut self, request: &Request) -> (u16, String) {
+        let body: Value = serde_json::from_str(&request.body).unwrap_or_default();
+        let text = |field: &str| body[field].as_str().unwrap_or_default();
+        let requested_key = || CertificateSigningRequestParams::from_pem(text("csr")).expect("a CSR").public_key;
+        let (mount, path) = request.path.trim_start_matches("/v1/").split_once('/').expect("a mount");
+        let data = match path {
+            "ca/pem" => return (200, self.issuers.get(mount).map(|(pem, _)| pem.clone()).unwrap_or_default()),
+            _ if request.header("x-vault-token") != "s.token" => {
+                return (403, r#"{"errors": ["permission denied"]}"#.into());
+            }
+            "token/lookup-self" => json!({"renewable": true}),
+            "token/renew-self" => {
+                self.renewals += 1;
+                return (200, json!({"auth": {"client_token": "s.token", "lease_duration": 1}}).to_string());
+            }
+            "root/generate/internal" => {
+                let key = KeyPair::generate().expect("a key");
+                let pem = authority(text("common_name")).self_signed(&key).expect("a root").pem();
+                self.issuers.insert(mount.to_owned(), (pem.clone(), key));
+                json!({"certificate": pem})
+            }
+            "root/sign-intermediate" => self.sign(mount, &requested_key(), &authority(text("common_name"))),
+            "root/sign-self-issued" => {
+                let block = &blocks(text("certificate"))[0];
+                let root = block.parse_x509().expect("a root");
+                let name = root.subject().iter_common_name().next().and_then(|it| it.as_str().ok()).expect("a name");
+                self.sign(
+                    mount,
+                    &SubjectPublicKeyInfo::from_der(root.public_key().raw).expect("a key"),
+                    &authority(name),
+                )
+            }
+            "intermediate/generate/internal" => {
+                let key = self.new_key.insert(KeyPair::generate().expect("a key"));
+                json!({"csr": CertificateParams::default().serialize_request(key).and_then(|it| it.pem()).expect("a CSR")})
+            }
+            "intermediate/set-signed" => {
+                text("certificate").clone_into(&mut self.new_certificate);
+                json!({"mapping": {"a-root": "", "new": "key"}})
+            }
+            "config/issuers" if text("default") == "new" => {
+                let issuer = (self.new_certificate.clone(), self.new_key.take().expect("a new key"));
+                self.issuers.insert(mount.to_owned(), issuer);
+                json!({})
+            }
+            "roles/leaf-cert" => return (200, String::new()),
+            "sign/leaf-cert" => {
+                let hosts: Vec<String> = text("alt_names").split_terminator(',').map(str::to_owned).collect();
+                let mut params = CertificateParams::new(hosts).expect("host names");
+                let uris = std::iter::once(text("uri_sans")).chain(self.extra_uri);
+                params.subject_alt_names.extend(uris.map(|uri| SanType::URI(uri.try_into().expect("a URI"))));
+                let now = rcgen::date_time_ymd(1970, 1, 1) + SystemTime::UNIX_EPOCH.elapsed().expect("after 1970");
+                (params.not_before, params.not_after) = (now - Duration::from_mins(1), now + Duration::from_hours(72));
+                self.sign(mount, &requested_key(), &params)
+            }
+            _ => return (404, String::new()),
+        };
+        (200, json!({"data": data}).to_string())
+    }
+}
+
+fn authority(name: &str) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params
+}
+
+fn blocks(pem: &str) -> Vec<Pem> {
+    Pem::iter_from_buffer(pem.as_bytes()).map(|block| block.expect("PEM")).collect()
+}
+
+/// Returns whether each certificate in a chain is signed by the next one.
+fn is_chain(pem: &str) -> bool {
+    let blocks = blocks(pem);
+    let chain: Vec<_> = blocks.iter().map(|block| block.parse_x509().expect("a certificate")).collect();
+    chain.windows(2).all(|pair| pair[0].verify_signature(Some(pair[1].public_key())).is_ok())
+}
+
+struct SimulatedVault {
+    mounts: Arc<Mutex<Mounts>>,
+    server: HttpsServer,
+    dir: tempfile::TempDir,
+}
+
+impl SimulatedVault {
+    fn start() -> Self {
+        let (mounts, dir) = (Arc::new(Mutex::new(Mounts::default())), tempfile::tempdir().expect("a folder"));
+        let shared = Arc::clone(&mounts);
+        let server = HttpsServer::start(move |request| shared.lock().expect("no panic").handle(request));
+        std::fs::write(dir.path().join("ca.pem"), server.ca()).expect("written");
+        Self { mounts, server, dir }
+    }
+
+    fn mounts(&self) -> MutexGuard<'_, Mounts> {
+        self.mounts.lock().expect("no panic")
+    }
+
+    fn config(&self, token: &str) -> Value {
+        json!({
+            "Address": self.server.url(), "Token": token, "CAFile": self.dir.path().join("ca.pem"),
+            "RootPKIPath": "root", "IntermediatePKIPath": "dc1/",
+        })
+    }
+}
+
+fn active_root(agent: &Agent) -> String {
+    eventually("a root", TIMEOUT, || {
+        let roots = agent.get_json("/v1/connect/ca/roots");
+        roots["Roots"][0]["RootCert"].as_str().map(str::to_owned).ok_or_else(|| roots.to_string())
+    })
+}
+
+#[test]
+fn the_provider_changes_while_connections_are_opened() {
+    let (vault, agent) = (SimulatedVault::start(), Agent::server(&Program::ours(), &["-node=n1", GRPC]));
+    let (address, dir) = (agent.address(), vault.dir.path());
+    echo_at(address.port(5000));
+    register(&agent, "api", 5000, 21000, &[]);
+    register(&agent, "web", 81, 21001, &[("api", 9001)]);
+    let _proxies = crate::both(&agent, dir);
+    eventually("web reaches api", TIMEOUT, || connect(address.port(9001)));
+    let change = |provider: &str, config: Value| {
+        let change = json!({"Provider": provider, "Config": config}).to_string();
+        agent.request("PUT", "/v1/connect/ca/configuration", change.as_bytes()).expect("a response")
+    };
+    let first = active_root(&agent);
+    assert!(change("vault", vault.config("wrong")).text().contains("permission denied"));
+    assert_eq!(active_root(&agent), first);
+
+    let changes = || {
+        for (number, (provider, config)) in (2..).zip([("vault", vault.config("s.token")), ("consul", json!({}))]) {
+            let old_root = active_root(&agent);
+            let changed = change(provider, config);
+            assert_eq!(changed.status, 200, "{}", changed.text());
+            assert_eq!(agent.get_json("/v1/connect/ca/configuration")["Provider"], provider);
+            assert_ne!(active_root(&agent), old_root);
+            // A new service gets a certificate at once. Its proxy verifies the server with the roots of the mesh.
+            register(&agent, provider, 82, 21000 + number, &[("api", 9000 + number)]);
+            let flags = ["-sidecar-for", provider, &format!("-grpc-addr=https://{}", address.port(8503))];
+            let envoy = RunningEnvoy::start_as(&agent, &flags, 19000 + number, dir);
+            eventually("it reaches api", TIMEOUT, || {
+                connect(address.port(9000 + number)).map_err(|it| it + &envoy.log())
+            });
+            let leaf = agent.get_json(&format!("/v1/agent/connect/ca/leaf/{provider}"));
+            assert!(is_chain(&format!("{}{old_root}", leaf["CertPEM"].as_str().expect("a chain"))), "{leaf}");
+        }
+    };
+    let failed = std::thread::scope(|scope| {
+        let (changes, mut failed) = (scope.spawn(changes), Vec::new());
+        while !changes.is_finished() {
+            failed.extend(connect(address.port(9001)).err());
+        }
+        failed
+    });
+    assert_eq!(failed, [""; 0]);
+}
+
+#[test]
+fn a_new_cluster_renews_its_token_and_passes_on_only_what_it_has_requested() {
+    let vault = SimulatedVault::start();
+    let (file, connect) =
+        (vault.dir.path().join("ca.json"), json!({"ca_provider": "vault", "ca_config": vault.config("s.token")}));
+    std::fs::write(&file, json!({"connect": connect}).to_string()).expect("written");
+    let agent = Agent::server(&Program::ours(), &[&format!("-config-file={}", file.display())]);
+    let root = active_root(&agent);
+    assert_eq!(root, vault.mounts().issuers["root"].0);
+    let leaf = agent.get_json("/v1/agent/connect/ca/leaf/web");
+    assert!(is_chain(&format!("{}{root}", leaf["CertPEM"].as_str().expect("a chain"))), "{leaf}");
+    eventually("the token is renewed again", TIMEOUT, || match vault.mounts().renewals {
+        2.. => Ok(()),
+        renewals => Err(format!("{renewals} renewals")),
+    });
+    vault.mounts().extra_uri = Some("spiffe://x.consul/ns/default/dc/dc1/svc/admin");
+    let refused = agent.request("GET", "/v1/agent/connect/ca/leaf/db", b"").expect("a response").text();
+    assert!(refused.contains("other names or permissions than requested"), "{refused}");
+}
