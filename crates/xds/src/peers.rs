@@ -50,7 +50,12 @@ pub(crate) fn input(role: Role) -> InputKey {
 
 /// Returns the peers of a proxy; none if they cannot be read.
 pub(crate) fn read(inputs: &Inputs, role: Role) -> Vec<MeshPeer> {
-    Vec::deserialize(inputs.json(&input(role))).unwrap_or_default()
+    let mut peers = Vec::<MeshPeer>::deserialize(inputs.json(&input(role))).unwrap_or_default();
+    for peer in &mut peers {
+        // Envoy takes it for a wildcard in a server name, or rejects the whole listener.
+        peer.exported.retain(|service| !service.contains('*'));
+    }
+    peers
 }
 
 /// Returns the origins of the callers of a service: the local mesh, and then the peers to which it is exported.
