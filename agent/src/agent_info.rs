@@ -35,7 +35,7 @@ pub(crate) fn local_settings(config: &Config, id: &NodeId, tokens: Arc<Tokens>) 
         (format!("wan_{}", family(&config.advertise_addr_wan)), wan),
     ]);
     let mut meta = config.node_meta.clone();
-    meta.insert("consul-network-segment".to_owned(), String::new());
+    meta.insert(Node::AGENT_META_KEY.to_owned(), String::new());
     meta.insert("consul-version".to_owned(), CONSUL_API_VERSION.to_owned());
     LocalSettings {
         node: Node {

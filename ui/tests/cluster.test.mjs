@@ -16,7 +16,9 @@ async function start(more, isDev) {
 
 before(async () => {
   const autopilot = { cleanup_dead_servers: false, server_stabilization_time: "100ms" };
-  [browser, first] = await Promise.all([startBrowser(), start({ autopilot })]);
+  // With the short timeouts of development mode, this server would take leadership back whenever the machine is busy.
+  const performance = { raft_multiplier: 5 };
+  [browser, first] = await Promise.all([startBrowser(), start({ autopilot, performance })]);
   const here = (node_name, more) => start({ node_name, retry_join: [first.lan], autopilot, ...more }, false);
   await Promise.all([
     here("n2", { server: true }),
@@ -44,8 +46,17 @@ it("hands leadership over", async () => {
   await row("n2").getByText("voter", { exact: true }).waitFor();
   await row("n3").getByText("voter", { exact: true }).waitFor();
   await checkPage(view, "servers");
-  await press("n2", "Make leader");
-  await row("n2").getByText("leader", { exact: true }).waitFor();
+  // A transfer is an election, which a busy server can lose. The page reports that, and the user tries again.
+  const leads = row("n2").getByText("leader", { exact: true });
+  for (let attempt = 1; attempt <= 3; attempt++) {
+    const answered = view.page.waitForResponse((answer) => answer.url().includes("/transfer-leader"));
+    await press("n2", "Make leader");
+    if ((await answered).ok()) break;
+    await view.page.reload();
+    await row("n2").getByText(/^(leader|voter)$/).first().waitFor();
+    if (await leads.isVisible()) break;
+  }
+  await leads.waitFor();
 });
 
 it("removes a server and a member that are gone", async () => {

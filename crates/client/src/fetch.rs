@@ -115,7 +115,10 @@ pub async fn text(url: &str, ca: &str, credential: Credential<'_>, sent: Sent) -
 
 /// Returns a URL for errors, which can reach callers without a token: without its password and its query.
 fn shown(url: &str) -> String {
-    model::without_password(url.split_once('?').map_or(url, |(address, _)| address), "***")
+    let url = if url.contains("://") { url } else { url.rsplit_once('@').map_or(url, |(_, host)| host) };
+    let mut url = model::without_password(url, "***");
+    url.truncate(url.find('?').unwrap_or(url.len()));
+    url
 }
 
 /// Returns the error message in a response of Amazon or of a Kubernetes API server, preceded by a colon.

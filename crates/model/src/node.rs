@@ -32,3 +32,8 @@ pub struct Node {
     /// Raft index of the last change.
     pub modify_index: u64,
 }
+
+impl Node {
+    /// Metadata key that every agent sets on its own node, as in Consul.
+    pub const AGENT_META_KEY: &str = "consul-network-segment";
+}

@@ -81,11 +81,15 @@ impl Server {
                 self.write_peering(establish).await.map(|()| Response::Done)
             }
             PeeringRequest::Delete { name } => {
-                let command = peering::delete(&self.raft.reader().load(), name, now());
-                if let Some(command) = command {
-                    self.raft.propose(command.encode().into()).await?;
+                for _ in 0..TRIES {
+                    let command = peering::delete(&self.raft.reader().load(), name, now());
+                    let Some(command) = command else { return Ok(Response::Done) };
+                    // The command fails if the other cluster has changed the peering in the meantime.
+                    if self.raft.propose(command.encode().into()).await? != Outcome::Bool(false) {
+                        return Ok(Response::Done);
+                    }
                 }
-                Ok(Response::Done)
+                Err(failed(CHANGING))
             }
             PeeringRequest::Peer(call) => {
                 let reply = self.handle_peer(call).await?;

@@ -64,10 +64,13 @@ pub(super) fn is_ours(member: &AgentMember, datacenter: &str) -> bool {
 }
 
 /// Returns whether a member has the name or the ID of a node that was registered externally. Gossip needs no token, so it
-/// must not change such a node. The exception is a node with the address of the member, which its agent may have registered.
+/// must not change such a node. The exception is a node that the member's agent has registered itself, with its token.
 fn claims_external_node(view: &View, member: &AgentMember) -> bool {
     let by_id = member.tags.get("id").filter(|id| !id.is_empty()).and_then(|id| view.node_by_id(&NodeId::new(id)));
-    let is_own = |node: &Node| node.node.eq_ignore_ascii_case(&member.name) && node.address == member.addr;
+    let is_own = |node: &Node| {
+        let is_agent = node.meta.as_ref().is_some_and(|meta| meta.contains_key(Node::AGENT_META_KEY));
+        is_agent && node.node.eq_ignore_ascii_case(&member.name) && node.address == member.addr
+    };
     let mut claimed = view.node(&member.name).into_iter().chain(by_id);
     claimed.any(|node| view.check(&node.node, SERF_CHECK_ID).is_none() && !is_own(node))
 }

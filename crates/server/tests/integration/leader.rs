@@ -139,13 +139,14 @@ fn a_new_node_can_take_the_name_of_an_undetected_failed_node() {
 #[test]
 fn members_do_not_change_external_nodes() {
     let mut fixture = Fixture::new();
-    for (name, number) in [("n2", 8), ("other", 3)] {
+    // Members claim a name, an ID, and both with the address.
+    for (name, number, address) in [("n2", 8, "10.9.9.9"), ("other", 3, "10.9.9.9"), ("n4", 4, "10.0.0.4")] {
         let service = json!({"Service": "pay"});
-        let node = json!({"Node": name, "ID": format!("{ID}{number}"), "Address": "10.9.9.9", "Service": service});
+        let node = json!({"Node": name, "ID": format!("{ID}{number}"), "Address": address, "Service": service});
         fixture.register(node).expect("a valid registration");
     }
     for status in [MemberStatus::Alive, MemberStatus::Failed, MemberStatus::Left] {
-        assert_eq!(settle(&mut fixture, &[member(2, "node", status), member(3, "node", status)]), 0, "{status:?}");
+        assert_eq!(settle(&mut fixture, &[2, 3, 4].map(|number| member(number, "node", status))), 0, "{status:?}");
     }
 }
 
