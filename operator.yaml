@@ -1581,11 +1581,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -1624,7 +1624,7 @@ spec:
                     type: string
                   repairSeconds:
                     default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
+                    description: Interval in seconds at which changes made directly in Consul are reverted.
                     format: uint32
                     maximum: 86400.0
                     minimum: 1.0
@@ -1656,7 +1656,6 @@ spec:
                 - kubernetes
                 - jwt
                 - oidc
-                - aws-iam
                 type: string
               valueFrom:
                 description: 'Source of the credential in the settings: `ServiceAccountJWT` for `kubernetes`, `OIDCClientSecret` for `oidc`.'
@@ -1667,11 +1666,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -1683,11 +1682,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -1836,11 +1835,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -1872,7 +1871,7 @@ spec:
                     type: string
                   repairSeconds:
                     default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
+                    description: Interval in seconds at which changes made directly in Consul are reverted.
                     format: uint32
                     maximum: 86400.0
                     minimum: 1.0
@@ -2009,11 +2008,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -2050,7 +2049,7 @@ spec:
                     type: string
                   repairSeconds:
                     default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
+                    description: Interval in seconds at which changes made directly in Consul are reverted.
                     format: uint32
                     maximum: 86400.0
                     minimum: 1.0
@@ -2189,11 +2188,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -2225,7 +2224,7 @@ spec:
                     type: string
                   repairSeconds:
                     default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
+                    description: Interval in seconds at which changes made directly in Consul are reverted.
                     format: uint32
                     maximum: 86400.0
                     minimum: 1.0
@@ -2409,11 +2408,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -2449,7 +2448,7 @@ spec:
                     type: string
                   repairSeconds:
                     default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
+                    description: Interval in seconds at which changes made directly in Consul are reverted.
                     format: uint32
                     maximum: 86400.0
                     minimum: 1.0
@@ -2642,11 +2641,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -2901,11 +2900,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -3148,11 +3147,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -3358,11 +3357,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -3404,7 +3403,7 @@ spec:
                     type: string
                   repairSeconds:
                     default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
+                    description: Interval in seconds at which changes made directly in Consul are reverted.
                     format: uint32
                     maximum: 86400.0
                     minimum: 1.0
@@ -3565,11 +3564,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -3613,7 +3612,7 @@ spec:
                     type: string
                   repairSeconds:
                     default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
+                    description: Interval in seconds at which changes made directly in Consul are reverted.
                     format: uint32
                     maximum: 86400.0
                     minimum: 1.0
@@ -3826,11 +3825,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -3870,7 +3869,7 @@ spec:
                     type: string
                   repairSeconds:
                     default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
+                    description: Interval in seconds at which changes made directly in Consul are reverted.
                     format: uint32
                     maximum: 86400.0
                     minimum: 1.0
@@ -3895,11 +3894,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -3911,11 +3910,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -4030,7 +4029,7 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A dangerous action, done once.
+        description: Disruptive operation that runs once.
         properties:
           spec:
             description: One-time operation on a cluster.
@@ -4061,11 +4060,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -4243,11 +4242,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:

@@ -56,11 +56,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:

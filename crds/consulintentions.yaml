@@ -73,11 +73,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
@@ -121,7 +121,7 @@ spec:
                     type: string
                   repairSeconds:
                     default: 30
-                    description: Seconds between two looks whether somebody changed it in Consul.
+                    description: Interval in seconds at which changes made directly in Consul are reverted.
                     format: uint32
                     maximum: 86400.0
                     minimum: 1.0

@@ -33,7 +33,7 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A dangerous action, done once.
+        description: Disruptive operation that runs once.
         properties:
           spec:
             description: One-time operation on a cluster.
@@ -64,11 +64,11 @@ spec:
                     nullable: true
                     properties:
                       key:
-                        description: Key in it.
+                        description: Key of the entry.
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: Name of the object.
                         minLength: 1
                         type: string
                     required:
