@@ -47,6 +47,9 @@ pub async fn replication(call: &mut Call<'_>) -> Answer {
 /// Continues the replication from the rebuilt datacenter in `?source`.
 pub async fn accept_source(call: &mut Call<'_>) -> Answer {
     let source = call.query.text("source").to_owned();
+    if source.is_empty() {
+        return Err(Failure::bad_request("Missing source: name the datacenter with ?source="));
+    }
     match call.cluster(Cluster::AcceptSource { source }).await? {
         Response::Done => Ok(Reply::empty(StatusCode::OK)),
         other => Err(unexpected(&other)),
