@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
-use crate::kubectl::{Kubectl, text, wait_for};
+use crate::kubectl::{Kubectl, wait_for};
 use crate::mesh::{CHANGED_MAX, NAMESPACE, PROXIED, in_web};
+use crate::mesh_paths::addresses_of;
 
 /// Calls to each Service. All reach the same one of two pods with a probability of 1 in 2,048; the check is then repeated.
 const CALLS: usize = 12;
@@ -54,7 +55,9 @@ pub fn check(kubectl: &Kubectl, is_proxied: bool) -> Result<()> {
     let pods = |app: &str| kubectl.list(&["pods", "-n", NAMESPACE, "-l", &format!("app={app}")]);
     let (web, api) = (pods("web")?.pop().context("the pod of web")?, pods("api")?);
     let local = api.iter().filter(|pod| pod["spec"]["nodeName"] == web["spec"]["nodeName"]).count();
-    let route = format!("{}{} ", if is_proxied { PROXIED } else { "plain " }, text(&web, "/status/podIP"));
+    let route = if is_proxied { PROXIED } else { "plain " };
+    let routes: Vec<String> = addresses_of(&web).iter().map(|address| format!("{route}{address} ")).collect();
+    let is_routed = |line: &&str| routes.iter().any(|route| line.starts_with(route));
     for (name, spec, responding) in services() {
         let expected = match responding {
             Responding::All => api.len()..=api.len(),
@@ -69,7 +72,7 @@ pub fn check(kubectl: &Kubectl, is_proxied: bool) -> Result<()> {
             let output = in_web(kubectl, &format!("for n in `seq {CALLS}`; do {call} || break; done; true"))?;
             let responses: BTreeSet<&str> = output.lines().collect();
             ensure!(responses.is_empty() || output.lines().count() == CALLS, "a call has failed: {output}");
-            ensure!(responses.iter().all(|line| line.starts_with(&route)), "expected {route}: {responses:?}");
+            ensure!(responses.iter().all(is_routed), "expected one of {routes:?}: {responses:?}");
             ensure!(expected.contains(&responses.len()), "expected {expected:?} pods: {responses:?}");
             Ok(Some(()))
         })?;
