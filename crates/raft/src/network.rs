@@ -1,14 +1,16 @@
 //! Raft requests to other servers. Servers are addressed by ID, at their current address, and each type of request uses
 //! its own connection.
 
-use std::future::Future;
+use std::collections::VecDeque;
+use std::future::{Future, ready};
 use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt};
+use futures::{FutureExt as _, Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
@@ -130,28 +132,53 @@ impl Client {
         }
     }
 
-    async fn append(
-        &self,
-        request: AppendEntriesRequest<TypeConfig>,
-        limit: Duration,
-    ) -> (AppendRange, RpcResult<AppendResponse>) {
-        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-        let ends = AppendRange { prev: request.prev_log_id, last };
+    async fn append(&self, request: AppendEntriesRequest<TypeConfig>, limit: Duration) -> RpcResult<AppendResponse> {
         let started = Instant::now();
         let response = self.call_on(self.connection_kind, Method::Append, put_append(&request), limit).await;
         if response.is_ok() {
             metrics::replicated(self.target, request.entries.len(), started);
         }
-        (ends, response)
+        response
     }
 }
 
 type AppendResponse = AppendEntriesResponse<TypeConfig>;
 
-/// Log range of an append request.
-struct AppendRange {
-    prev: Option<LogId>,
-    last: Option<LogId>,
+/// Sends append requests without waiting for earlier responses, and returns the results in order. The stream ends with its
+/// input, or after the first response that is not a full success.
+///
+/// A success is withheld while a later request with the same last entry is in flight. openraft would take it for the response
+/// to that request too, and renew the leader lease from the later time. After a pause, a deposed leader would answer reads.
+fn pipeline<F: Future<Output = RpcResult<AppendResponse>>>(
+    input: impl Stream<Item = AppendEntriesRequest<TypeConfig>>,
+    send: impl Fn(AppendEntriesRequest<TypeConfig>) -> F,
+) -> impl Stream<Item = RpcResult<StreamResult>> {
+    // Last entry of each request in flight.
+    let in_flight = Arc::new(Mutex::new(VecDeque::new()));
+    let sent = Arc::clone(&in_flight);
+    let responses = input.map(move |request| {
+        let (prev, last) = (request.prev_log_id, request.entries.last().map(|entry| entry.log_id));
+        let last = last.or(prev);
+        sent.lock().unwrap_or_else(PoisonError::into_inner).push_back(last);
+        send(request).map(move |response| (prev, last, response))
+    });
+    let results = responses.buffered(APPENDS_IN_FLIGHT).scan(false, move |ended, (prev, last, response)| {
+        if *ended {
+            return ready(None);
+        }
+        let is_partial = matches!(&response, Ok(AppendResponse::PartialSuccess(upto)) if *upto != last);
+        let result = response.map(|response| match (response, prev) {
+            // A conflict cannot occur at the start of the log, because there is no previous entry.
+            (AppendResponse::Conflict, None) => Ok(None),
+            (response, prev) => response.into_stream_result(prev, last),
+        });
+        *ended = is_partial || !matches!(result, Ok(Ok(_)));
+        let mut in_flight = in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+        in_flight.pop_front();
+        let is_withheld = !*ended && in_flight.front() == Some(&last);
+        ready(Some((!is_withheld).then_some(result)))
+    });
+    results.filter_map(ready)
 }
 
 impl RaftNetworkV2<TypeConfig> for Client {
@@ -162,7 +189,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<AppendResponse> {
-        self.append(request, option.hard_ttl()).await.1
+        self.append(request, option.hard_ttl()).await
     }
 
     fn stream_append<'s, S>(
@@ -174,32 +201,12 @@ impl RaftNetworkV2<TypeConfig> for Client {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let client = self.clone();
-        let responses = input
-            .map(move |request| {
-                let client = client.clone();
-                async move { client.append(request, APPEND_TIMEOUT).await }
-            })
-            .buffered(APPENDS_IN_FLIGHT);
-        // The stream ends with its input, or after the first response that is not a full success.
-        let results = responses.scan(false, |ended, (ends, response)| {
-            if *ended {
-                return std::future::ready(None);
-            }
-            let result = response.map(|response| {
-                let is_partial = matches!(&response, AppendResponse::PartialSuccess(upto) if *upto != ends.last);
-                let result = match (response, ends.prev) {
-                    // A conflict cannot occur at the start of the log, because there is no previous entry.
-                    (AppendResponse::Conflict, None) => Ok(None),
-                    (response, prev) => response.into_stream_result(prev, ends.last),
-                };
-                *ended = is_partial || result.is_err();
-                result
-            });
-            *ended |= result.is_err();
-            std::future::ready(Some(result))
+        let results = pipeline(input, move |request| {
+            let client = client.clone();
+            async move { client.append(request, APPEND_TIMEOUT).await }
         });
         let results: BoxStream<'s, _> = results.boxed();
-        Box::pin(std::future::ready(Ok(results)))
+        Box::pin(ready(Ok(results)))
     }
 
     async fn vote(
@@ -270,5 +277,37 @@ impl Client {
             }
             offset = next;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::channel::oneshot;
+
+    use super::*;
+    use crate::types::log_id;
+
+    #[test]
+    fn an_old_response_does_not_acknowledge_a_later_request() {
+        let vote = Vote::new_committed(1, PeerId::from(1));
+        let requests = [7, 8, 8].map(|index| AppendEntriesRequest {
+            vote,
+            prev_log_id: Some(log_id(1, index)),
+            entries: Vec::new(),
+            leader_commit: None,
+        });
+        let responders = Mutex::new(VecDeque::new());
+        let mut results = std::pin::pin!(pipeline(futures::stream::iter(requests), |_| {
+            let (responder, response) = oneshot::channel();
+            responders.lock().expect("no panic").push_back(responder);
+            response.map(|response| Ok(response.expect("a response")))
+        }));
+        assert!(results.next().now_or_never().is_none());
+        let acknowledged = [(); 3].map(|()| {
+            let responder = responders.lock().expect("no panic").pop_front().expect("a request");
+            responder.send(AppendResponse::Success).expect("the request waits");
+            results.next().now_or_never().and_then(|result| Some(result?.ok()?.ok()??.index))
+        });
+        assert_eq!(acknowledged, [Some(7), None, Some(8)]);
     }
 }
