@@ -183,6 +183,15 @@ fn a_rebuilt_source_deletes_nothing_until_it_is_accepted() {
         }
     };
     until_all(200);
+    // The identity of the source is recorded with the first request after both sides have raised their feature level.
+    eventually("the feature levels", TIMEOUT, || {
+        let mut logs = [source.log(), copy.log()].into_iter();
+        logs.find(|log| !log.contains("a new feature level")).map_or(Ok(()), Err)
+    });
+    for path in ["/v1/kv/app/b", "/v1/kv/app/c"] {
+        source.put(path, "1");
+        until(&copy, "", ("GET", path), 200, "");
+    }
     let snapshot = source.request("GET", "/v1/snapshot", b"").expect("an answer").body;
 
     let rebuild = |source: &mut Agent| {
