@@ -8,7 +8,7 @@ mod http;
 mod peering;
 mod raft;
 #[expect(dead_code, reason = "only tests take orders")]
-#[path = "../../crates/http-api/src/standalone.rs"]
+#[path = "../../crates/runtime/http-api/src/standalone.rs"]
 mod standalone;
 mod state;
 mod text;

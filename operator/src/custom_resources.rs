@@ -11,7 +11,7 @@ pub async fn run(resources: Arc<ResourceContext>) {
         resources::run(Arc::clone(&resources)),
         backup::run(Arc::clone(&resources)),
         operation::run(Arc::clone(&resources)),
-        mesh::run(Arc::clone(&resources)),
+        mesh::controller::run(Arc::clone(&resources)),
         sync::run(resources),
     );
 }

@@ -1,44 +1,18 @@
 //! Kubernetes operator that runs the servers, client agents and Services of a `ConsulCluster`.
 //!
-//! All decisions are pure functions (`cluster::build`, `cluster::plan`, `cluster::status`). `controller` and
-//! `reconcile` do the IO.
+//! Start with `cluster::reconcile`, which lists the steps for one cluster. Its decisions are pure functions:
+//! `cluster::build`, `cluster::plan` and `cluster::status`. `custom_resources` starts the controllers of all other
+//! resources.
 
-pub mod act;
-pub mod api_error;
-pub mod applied;
 pub mod backup;
 pub mod cluster;
 pub mod connect;
-pub mod consul;
-pub mod context;
-pub mod controller;
 pub mod custom_resources;
-pub mod diagnosis;
-pub mod dns;
-pub mod events;
-pub mod finalizers;
-pub mod gossip_rotation;
-pub mod hash;
-pub mod health;
-pub mod host_path;
-pub mod lease;
-pub mod manifest;
+pub mod install;
+pub mod kubernetes;
 pub mod mesh;
-pub mod mesh_services;
-pub mod metrics;
-pub mod node_access;
-pub mod node_data;
 pub mod operation;
-pub mod outside_callers;
-pub mod ownership;
-pub mod readable;
-pub mod reconcile;
-pub mod removed_nodes;
+pub mod process;
 pub mod resources;
-pub mod scope;
 pub mod secrets;
-pub mod shutdown;
 pub mod sync;
-pub mod uninstall;
-pub mod volumes;
-pub mod webhook;

@@ -1,6 +1,6 @@
 //! The stage `clients`: fetches programs and libraries that are used with Consul and runs their tests.
 //!
-//! Downloads are cached in a directory with their version. `tests/clients/tools` pins the versions and checksums of the
+//! Downloads are cached in a directory with their version. `tests/suites/clients/tools` pins the versions and checksums of the
 //! Go programs.
 
 use std::path::{Path, PathBuf};
@@ -65,7 +65,7 @@ pub fn run(log: &Log) -> Result<()> {
 pub fn program(name: &str) -> Result<PathBuf> {
     let (_, package, flags) = GO_PROGRAMS.iter().find(|(known, ..)| *known == name).context("no such program")?;
     let target = tools::cache()?.join("bin").join(DIR).join(name);
-    go::build(&tools::root().join("tests/clients/tools").join(name), package, flags, &target)?;
+    go::build(&tools::root().join("tests/suites/clients/tools").join(name), package, flags, &target)?;
     Ok(target)
 }
 
@@ -108,6 +108,6 @@ fn fetch_java(log: &Log, dir: &Path) -> Result<()> {
     let mut maven = Command::new("mvn");
     maven.args(["-q", "-B", "dependency:copy-dependencies"]);
     maven.arg(format!("-DoutputDirectory={}", partial.display()));
-    log.run(maven.arg("-f").arg(tools::root().join("tests/clients/tools/pom.xml")))?;
+    log.run(maven.arg("-f").arg(tools::root().join("tests/suites/clients/tools/pom.xml")))?;
     Ok(std::fs::rename(partial, target)?)
 }

@@ -1,6 +1,6 @@
 //! Runs the unmodified tests of HashiCorp's Go client against the agent. The tests start the `consul` in `PATH`.
 //!
-//! Each directory in `tests/go-client` pins one version of the client. Its `exceptions.txt` lists the tests that may
+//! Each directory in `tests/data/go-client` pins one version of the client. Its `exceptions.txt` lists the tests that may
 //! fail, with the reasons.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use crate::{go, tools};
 
 /// A pinned version of the client.
 struct Client {
-    /// Directory in `tests/go-client`.
+    /// Directory in `tests/data/go-client`.
     dir: &'static str,
     /// Version of the client, used in the name of the cache directory.
     version: &'static str,
@@ -80,7 +80,7 @@ pub fn run(log: &Log) -> Result<()> {
 
 impl Client {
     fn path(&self) -> PathBuf {
-        tools::root().join("tests/go-client").join(self.dir)
+        tools::root().join("tests/data/go-client").join(self.dir)
     }
 
     /// Builds the test programs that are not cached.

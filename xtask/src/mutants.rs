@@ -29,23 +29,23 @@ const UNIT_TESTS: &[&str] = &["--lib"];
 const ACL_TESTS: &[&str] = &["--test=integration", "--", "acl::", "permitted_", "peering::imports"];
 
 const AREAS: &[Area] = &[
-    Area { name: "rules", files: &["crates/acl/src/{access,authorizer}.rs"], package: "acl", tests: UNIT_TESTS },
+    Area { name: "rules", files: &["crates/core/acl/src/{access,authorizer}.rs"], package: "acl", tests: UNIT_TESTS },
     Area {
         name: "writes",
-        files: &["crates/state/src/{authorization,write_set}.rs", "crates/server/src/acl/objects.rs"],
+        files: &["crates/core/state/src/{authorization,write_set}.rs", "crates/core/server/src/acl/objects.rs"],
         package: "server",
         tests: ACL_TESTS,
     },
     Area {
         name: "requests",
-        files: &["crates/server/src/acl/{check,guard,mesh,rows,table,visibility}.rs"],
+        files: &["crates/core/server/src/acl/{check,guard,mesh,rows,table,visibility}.rs"],
         package: "server",
         tests: ACL_TESTS,
     },
-    Area { name: "intentions", files: &["crates/xds/src/intentions.rs"], package: "xds", tests: UNIT_TESTS },
+    Area { name: "intentions", files: &["crates/mesh/xds/src/intentions.rs"], package: "xds", tests: UNIT_TESTS },
     Area {
         name: "certificates",
-        files: &["crates/connect-ca/src/{identity,leaf}.rs"],
+        files: &["crates/mesh/connect-ca/src/{identity,leaf}.rs"],
         package: "connect-ca",
         tests: UNIT_TESTS,
     },

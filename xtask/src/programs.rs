@@ -1,7 +1,7 @@
 //! `cargo xtask programs`: builds large third-party programs and runs the tests that use them with an agent.
 //!
 //! They are not part of `cargo xtask test`, because building them takes many minutes. The programs are cached in a
-//! directory with their versions. `tests/clients/tools` pins the versions and checksums of the Go programs.
+//! directory with their versions. `tests/suites/clients/tools` pins the versions and checksums of the Go programs.
 
 use std::path::Path;
 use std::process::Command;
@@ -50,7 +50,7 @@ fn run(log: &Log) -> Result<()> {
     std::fs::create_dir_all(&dir)?;
     build_spring(log, &dir).context("building the Spring Boot application with Maven")?;
     for (name, package) in GO_PROGRAMS {
-        let source = tools::root().join("tests/clients/tools").join(name);
+        let source = tools::root().join("tests/suites/clients/tools").join(name);
         go::build(&source, package, &[], &dir.join(name))?;
     }
     let downloaded = tools::cache()?.join("bin").join(CONDA_PACKAGES.join("-").replace('=', "-"));
@@ -65,7 +65,7 @@ fn run(log: &Log) -> Result<()> {
     log.run(command.args(["--", "--nocapture", "--test-threads", "1"]))
 }
 
-/// Builds the application in `tests/clients/spring` if it is not cached.
+/// Builds the application in `tests/suites/clients/spring` if it is not cached.
 fn build_spring(log: &Log, dir: &Path) -> Result<()> {
     let target = dir.join(SPRING);
     if target.exists() {
@@ -74,6 +74,6 @@ fn build_spring(log: &Log, dir: &Path) -> Result<()> {
     let output = tempfile::tempdir_in(dir)?;
     let mut maven = Command::new("mvn");
     maven.args(["-q", "-B", "package", &format!("-Doutput={}", output.path().display())]);
-    log.run(maven.arg("-f").arg(tools::root().join("tests/clients/spring/pom.xml")))?;
+    log.run(maven.arg("-f").arg(tools::root().join("tests/suites/clients/spring/pom.xml")))?;
     Ok(std::fs::rename(output.path().join(SPRING), target)?)
 }

@@ -15,8 +15,8 @@ use operator_api::backup::{ConsulBackup, ConsulBackupSpec, ConsulRestore, WorkSt
 
 use super::pod::{Task, pod};
 use super::work::{PodState, Step, after, attempt, is_over, next, pod_state};
-use crate::api_error::{error_message, is_final};
-use crate::diagnosis::explain;
+use crate::kubernetes::api_error::{error_message, is_final};
+use crate::kubernetes::diagnosis::explain;
 use crate::resources::ResourceContext;
 use crate::resources::context::{NamespacedResource, run_controller};
 

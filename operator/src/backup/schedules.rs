@@ -14,7 +14,7 @@ use operator_api::backup::{ConsulBackup, ConsulBackupSchedule, ConsulBackupSpec,
 use operator_api::backup_schedule::{due, surplus, times};
 
 use super::work::is_over;
-use crate::api_error::{error_message, is_final};
+use crate::kubernetes::api_error::{error_message, is_final};
 use crate::resources::ResourceContext;
 use crate::resources::conditions::{ConditionUpdate, condition};
 use crate::resources::context::run_controller;

@@ -6,8 +6,8 @@ use operator_api::names::MANAGER;
 use serde_json::Value;
 
 use super::build::Objects;
-use crate::api_error::{error_message, is_final};
-use crate::applied::Applied;
+use crate::kubernetes::api_error::{error_message, is_final};
+use crate::kubernetes::applied::Applied;
 
 /// Result of applying all objects of a cluster.
 #[derive(Debug, Default)]

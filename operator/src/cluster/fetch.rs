@@ -11,7 +11,7 @@ use model::{RaftConfiguration, Token};
 use operator_api::DatacenterStatus;
 use operator_api::names::{Names, RESTARTED_BY};
 
-use crate::consul;
+use crate::cluster::consul;
 
 /// Annotation of a volume claim with the node for which its volume was created.
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";

@@ -1,9 +1,21 @@
-//! Steps to reconcile one cluster. [`crate::reconcile`] runs them in order.
+//! Steps to reconcile one cluster. [`crate::cluster::reconcile`] runs them in order.
 
+pub mod act;
 pub mod apply;
 pub mod build;
+pub mod consul;
+pub mod context;
+pub mod controller;
+pub mod dns;
 pub mod fetch;
+pub mod gossip_rotation;
+pub mod host_path;
+pub mod node_data;
+pub mod ownership;
 pub mod plan;
+pub mod reconcile;
+pub mod removed_nodes;
 pub mod request;
 pub mod status;
 pub mod validate;
+pub mod volumes;

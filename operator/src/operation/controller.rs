@@ -17,8 +17,8 @@ use operator_api::names::Names;
 use operator_api::operation::{Action, ConsulOperation, OperationStatus, StepDone};
 
 use super::next::{Next, OperationRequest, OperationStep, Server, ServerPod, View, next};
-use crate::api_error::error_message;
-use crate::diagnosis::explain;
+use crate::kubernetes::api_error::error_message;
+use crate::kubernetes::diagnosis::explain;
 use crate::resources::conditions::{ConditionUpdate, condition};
 use crate::resources::context::run_controller;
 use crate::resources::{ResourceContext, access};

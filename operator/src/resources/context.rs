@@ -23,9 +23,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::applied::Applied;
-use crate::scope::Scope;
-use crate::{finalizers, shutdown};
+use crate::kubernetes::applied::Applied;
+use crate::kubernetes::finalizers;
+use crate::process::scope::Scope;
+use crate::process::shutdown;
 
 /// Retry interval after a failure.
 pub const REQUEUE_FAILED: Duration = Duration::from_secs(3);

@@ -32,7 +32,7 @@ use self::recovery::InUse;
 use crate::cluster::plan::{time_seconds, time_text};
 use crate::cluster::request::{Act, Request};
 use crate::connect::{TOKEN_KEY, connect};
-use crate::hash::hash;
+use crate::kubernetes::hash::hash;
 
 /// Maximum time in seconds until mounted Secrets reach all agents: the kubelet syncs once a minute and caches Secrets
 /// for another minute.

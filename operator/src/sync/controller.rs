@@ -24,7 +24,7 @@ use serde_json::Value;
 use thiserror::Error;
 
 use super::watches::Watches;
-use crate::applied::Applied;
+use crate::kubernetes::applied::Applied;
 use crate::resources::ResourceContext;
 use crate::resources::access::{self, AccessError};
 use crate::resources::conditions::{ConditionUpdate, condition};

@@ -1,6 +1,6 @@
 //! Checks that `docs/troubleshooting-kubernetes.md` explains each reason in a status or an event.
 
-use operator::events::REASONS;
+use operator::kubernetes::events::REASONS;
 
 /// Source files that write conditions.
 const SOURCES: &[&str] = &[

@@ -1,6 +1,6 @@
 //! Conformance tests: requests in text files, with the responses of Consul 1.8.7.
 //!
-//! Each file `tests/conformance/FAMILY/NAME.txt` contains requests to a new server. `tests/conformance/http_api.rs`
+//! Each file `tests/data/conformance/FAMILY/NAME.txt` contains requests to a new server. `tests/data/conformance/http_api.rs`
 //! sends them to Concord and, if `CONCORD_ORACLE` is the path of the real Consul, also to Consul. Both must respond as
 //! recorded.
 //!

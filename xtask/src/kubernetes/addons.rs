@@ -17,7 +17,7 @@ const STORAGE_CLASS: &str = "local";
 
 /// Installs the add-ons and waits until cluster DNS responds.
 pub fn install(cluster: &Cluster) -> Result<()> {
-    let path = tools::root().join("tests/kubernetes/addons/coredns.yaml");
+    let path = tools::root().join("tests/suites/kubernetes/addons/coredns.yaml");
     let manifest = std::fs::read_to_string(&path)
         .with_context(|| format!("cannot read {}", path.display()))?
         .replace("${COREDNS_IMAGE}", COREDNS)

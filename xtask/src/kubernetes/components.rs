@@ -1,6 +1,6 @@
 //! The components of Kubernetes, built from their Go modules and cached.
 //!
-//! Each group has a `go.mod` and a `go.sum` in `tests/kubernetes/tools`, which pin versions and checksums. The programs
+//! Each group has a `go.mod` and a `go.sum` in `tests/suites/kubernetes/tools`, which pin versions and checksums. The programs
 //! are cached in `<cache>/bin/<version>/`. With micromamba, Kubernetes itself is downloaded instead.
 
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::{conda, go, tools};
 
 /// Programs that are built from one Go module with the same flags.
 struct Group {
-    /// Directory in `tests/kubernetes/tools`.
+    /// Directory in `tests/suites/kubernetes/tools`.
     dir: &'static str,
     /// Name of the cache directory; it contains the version in `go.mod`.
     version: &'static str,
@@ -119,6 +119,6 @@ pub fn ensure(cache: &Path, name: &str) -> Result<PathBuf> {
 }
 
 fn build(group: &Group, package: &str, target: &Path) -> Result<()> {
-    let module = tools::root().join("tests/kubernetes/tools").join(group.dir);
+    let module = tools::root().join("tests/suites/kubernetes/tools").join(group.dir);
     go::build(&module, package, &[&format!("-ldflags=-s -w {}", group.linker_flags)], target)
 }

@@ -23,9 +23,7 @@ const REEXPORTS_MAX: usize = 8;
 pub(super) fn check() -> Result<Vec<Violation>> {
     let root = tools::root();
     let mut dirs: Vec<_> = CRATES.iter().map(|name| root.join(name)).collect();
-    for entry in std::fs::read_dir(root.join("crates"))? {
-        dirs.push(entry?.path());
-    }
+    dirs.extend(tools::library_dirs()?);
     dirs.sort();
     let mut violations = Vec::new();
     for dir in dirs {

@@ -17,9 +17,8 @@ pub(super) fn check() -> Result<Vec<Violation>> {
     for dir in ["agent", "operator", "fuzz", "xtask"] {
         sizes.push((lines(&root.join(dir).join("src"))?, dir.to_owned()));
     }
-    for entry in std::fs::read_dir(root.join("crates"))? {
-        let entry = entry?;
-        sizes.push((lines(&entry.path().join("src"))?, format!("crates/{}", entry.file_name().display())));
+    for dir in tools::library_dirs()? {
+        sizes.push((lines(&dir.join("src"))?, dir.file_name().unwrap_or_default().display().to_string()));
     }
     sizes.sort_unstable_by(|left, right| right.cmp(left));
     println!("    lines of each crate:");

@@ -14,7 +14,7 @@ use operator_api::{ConsulCluster, ConsulClusterSpec, CoreDnsMode, InheritedMetad
 use serde_json::{Value, json};
 
 use super::plan::PlanState;
-use crate::hash::hash;
+use crate::kubernetes::hash::hash;
 use crate::secrets::SecretValues;
 
 /// Inputs besides the spec.

@@ -1,0 +1,110 @@
+//! Execution of the planned actions. Each action can be repeated.
+
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::Client;
+use kube::api::{Api, DeleteParams};
+use model::Token;
+use operator_api::names::Names;
+use thiserror::Error;
+
+use crate::cluster::fetch::Observed;
+use crate::cluster::plan::Action;
+use crate::connect::{ConnectError, LazyClient, client_of};
+use crate::kubernetes::api_error;
+use crate::kubernetes::events::Reason;
+
+/// Error of an action.
+#[derive(Debug, Error)]
+pub enum ActError {
+    /// The API server refused the request.
+    #[error("Kubernetes refuses: {}", api_error::error_message(.0))]
+    Kube(#[from] kube::Error),
+    /// No server is reachable.
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    /// The Consul servers refused the request.
+    #[error("rejected by the servers: {0}")]
+    Consul(#[from] client::Error),
+}
+
+impl ActError {
+    /// Reports whether the API server refuses the request permanently.
+    pub fn is_final(&self) -> bool {
+        matches!(self, Self::Kube(error) if api_error::is_final(error))
+    }
+}
+
+/// Executes an action. Returns the message for the event if something was done.
+///
+/// # Errors
+/// Fails when the action cannot be executed; the next reconciliation retries it.
+pub async fn act(
+    kube: &Client,
+    consul: &LazyClient<'_>,
+    names: &Names,
+    observed: &Observed,
+    token: &Token,
+    action: &Action,
+) -> Result<Option<(Reason, String)>, ActError> {
+    let message = match action {
+        Action::None => return Ok(None),
+        Action::Restart { pods } => {
+            for pod in pods {
+                delete_pod(kube, names, pod).await?;
+            }
+            (Reason::ServerRestarted, format!("restarting {}", pods.join(", ")))
+        }
+        Action::TransferLeader { to } => {
+            consul.get().await?.raft_transfer_leader(to.as_deref()).await?;
+            let from = observed.leader().unwrap_or("the leader");
+            (Reason::LeadershipTransferred, format!("{from} transfers leadership"))
+        }
+        Action::Leave { pod } => {
+            leave(observed, pod, token);
+            (Reason::ServerLeaves, format!("{pod} leaves, because the number of servers was reduced"))
+        }
+        Action::RemovePeer { id } => {
+            let consul = consul.get().await?;
+            consul.raft_remove_peer(&client::PeerToRemove::Id(id.clone()), "").await?;
+            (
+                Reason::PeerRemoved,
+                format!("removed the server {id}, which no longer exists, from the Raft configuration"),
+            )
+        }
+        Action::DeleteVolume { claim, pod } => {
+            let claims: Api<PersistentVolumeClaim> = Api::namespaced(kube.clone(), &names.namespace);
+            deleted(claims.delete(claim, &DeleteParams::default()).await)?;
+            if let Some(pod) = pod {
+                delete_pod(kube, names, pod).await?;
+            }
+            (Reason::VolumeDeleted, format!("deleted the volume claim {claim}"))
+        }
+    };
+    Ok(Some(message))
+}
+
+/// Starts the departure of a server. The request only returns when the server has left, so this function does not wait
+/// for it: the next reconciliation sees the result.
+fn leave(observed: &Observed, pod: &str, token: &Token) {
+    let address = observed.pods.iter().find(|one| one.name == pod).and_then(|one| one.address.clone());
+    if let Some(client) = address.and_then(|address| client_of(&address, token).ok()) {
+        tokio::spawn(async move {
+            if let Err(error) = client.leave().await {
+                tracing::debug!("a server failed to leave: {error}");
+            }
+        });
+    }
+}
+
+async fn delete_pod(kube: &Client, names: &Names, pod: &str) -> kube::Result<()> {
+    let pods: Api<Pod> = Api::namespaced(kube.clone(), &names.namespace);
+    deleted(pods.delete(pod, &DeleteParams::default()).await)
+}
+
+/// Treats objects that no longer exist as deleted.
+fn deleted<T>(result: kube::Result<T>) -> kube::Result<()> {
+    match result {
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+        other => other.map(drop),
+    }
+}

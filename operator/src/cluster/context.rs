@@ -1,0 +1,197 @@
+//! Shared state and errors of the reconciliations of clusters.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use kube::runtime::events::{Recorder, Reporter};
+use kube::runtime::reflector::Store;
+use kube::{Client, ResourceExt};
+use operator_access::{Trust, mesh};
+use operator_api::ConsulCluster;
+use operator_api::names::{MANAGER, Names};
+use thiserror::Error;
+
+use crate::cluster::build::{Defaults, display_name};
+use crate::cluster::fetch::{KnownIds, Observed};
+use crate::kubernetes::api_error::{error_message, is_final};
+use crate::kubernetes::applied::Applied;
+use crate::kubernetes::diagnosis::explain_cluster;
+use crate::kubernetes::events::{Reason, publish};
+use crate::process::metrics::Metrics;
+use crate::process::scope::Scope;
+use crate::secrets::SecretError;
+use crate::secrets::copies::SecretCopies;
+
+/// Maximum number of clusters with remembered times.
+const TIMES_MAX: usize = 10_000;
+/// Interval for finding the reasons of missing pods.
+const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval for checking the owners of a cluster's Secrets.
+pub const OWNERSHIP_INTERVAL: Duration = Duration::from_secs(60);
+/// Time for which temporary failures are not reported in the status.
+pub const FAILURE_GRACE: Duration = Duration::from_secs(15);
+
+/// Shared context of all reconciliations.
+pub struct Context {
+    /// The API server.
+    pub client: Client,
+    /// The operator's own image and version.
+    pub defaults: Defaults,
+    /// Server IDs by pod.
+    pub ids: KnownIds,
+    /// Contents of the clusters' Secrets.
+    pub copies: SecretCopies,
+    /// Metrics of the operator.
+    pub metrics: Arc<Metrics>,
+    /// The Prometheus operator is installed.
+    pub has_monitors: bool,
+    /// Objects that were applied.
+    pub applied: Applied,
+    pub(crate) trust: Trust,
+    clusters: Store<ConsulCluster>,
+    recorder: Recorder,
+    times: Mutex<HashMap<String, Instant>>,
+    messages: Mutex<HashMap<String, Vec<String>>>,
+}
+
+impl Context {
+    /// Creates a context with empty caches.
+    pub fn new(
+        client: Client,
+        scope: Scope,
+        clusters: Store<ConsulCluster>,
+        metrics: Arc<Metrics>,
+        has_monitors: bool,
+    ) -> Self {
+        let reporter = Reporter { controller: MANAGER.to_owned(), instance: std::env::var("HOSTNAME").ok() };
+        Self {
+            recorder: Recorder::new(client.clone(), reporter),
+            client,
+            defaults: scope.defaults,
+            trust: scope.trust,
+            clusters,
+            ids: KnownIds::default(),
+            copies: SecretCopies::default(),
+            metrics,
+            has_monitors,
+            times: Mutex::default(),
+            messages: Mutex::default(),
+            applied: Applied::default(),
+        }
+    }
+
+    /// Returns the reason why a cluster may not have what its spec requests, if any.
+    pub fn refusal(&self, cluster: &ConsulCluster) -> Option<String> {
+        if let Err(error) = self.trust.check_cluster(cluster) {
+            return Some(error.to_string());
+        }
+        let clusters = self.clusters.state();
+        let holder = mesh::holder(&self.trust, clusters.iter().map(|other| &**other))?;
+        (cluster.spec.mesh.enabled && holder.uid() != cluster.uid()).then(|| {
+            let holder = display_name(holder);
+            format!("spec.mesh.enabled: the pods already belong to the mesh of the ConsulCluster {holder}; disable one of them")
+        })
+    }
+
+    /// Publishes an event.
+    pub async fn publish(&self, cluster: &ConsulCluster, reason: Reason, note: &str) {
+        publish(&self.recorder, cluster, reason, note).await;
+    }
+
+    /// Returns the reasons why pods of a cluster are missing. The result is cached for [`DIAGNOSIS_INTERVAL`].
+    pub async fn diagnose(&self, cluster: &ConsulCluster, observed: &Observed, size: i32) -> kube::Result<Vec<String>> {
+        if self.is_due("diagnosis", cluster, DIAGNOSIS_INTERVAL) {
+            let found = explain_cluster(&self.client, &Names::of(cluster), observed, size).await?;
+            self.remember("diagnosis", cluster, found);
+        }
+        Ok(self.stored_messages("diagnosis", cluster))
+    }
+
+    /// Stores messages for the next status of a cluster.
+    pub fn remember(&self, what: &str, cluster: &ConsulCluster, messages: Vec<String>) {
+        let key = format!("{what} {}", cluster.uid().unwrap_or_default());
+        let mut all = self.messages.lock().unwrap_or_else(PoisonError::into_inner);
+        if messages.is_empty() {
+            all.remove(&key);
+            return;
+        }
+        if all.len() >= TIMES_MAX {
+            all.clear();
+        }
+        all.insert(key, messages);
+    }
+
+    /// Returns the stored messages of a cluster.
+    pub fn stored_messages(&self, what: &str, cluster: &ConsulCluster) -> Vec<String> {
+        let key = format!("{what} {}", cluster.uid().unwrap_or_default());
+        self.messages.lock().unwrap_or_else(PoisonError::into_inner).get(&key).cloned().unwrap_or_default()
+    }
+
+    /// Reports whether a condition of a cluster has lasted for `span`. Each call passes its current state.
+    pub fn has_lasted(&self, what: &str, cluster: &ConsulCluster, holds: bool, span: Duration) -> bool {
+        let key = format!("{what} {}", cluster.uid().unwrap_or_default());
+        let mut times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+        if !holds {
+            times.remove(&key);
+            return false;
+        }
+        if times.len() >= TIMES_MAX {
+            times.clear();
+        }
+        times.entry(key).or_insert_with(Instant::now).elapsed() >= span
+    }
+
+    /// Returns whether a periodic task is due for a cluster, and restarts its interval.
+    pub fn is_due(&self, what: &str, cluster: &ConsulCluster, interval: Duration) -> bool {
+        let key = format!("{what} {}", cluster.uid().unwrap_or_default());
+        let mut times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+        if times.get(&key).is_some_and(|last| last.elapsed() < interval) {
+            return false;
+        }
+        if times.len() >= TIMES_MAX {
+            times.clear();
+        }
+        times.insert(key, Instant::now());
+        true
+    }
+}
+
+/// Error of a reconciliation, which is then retried.
+#[derive(Debug, Error)]
+pub enum ReconcileError {
+    /// A request to the Kubernetes API failed.
+    #[error("Kubernetes API: {0}")]
+    Kube(#[from] kube::Error),
+    /// Keys, tokens or certificates are not available.
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+}
+
+impl ReconcileError {
+    /// Returns the API server's own error, if it is one.
+    fn kube(&self) -> Option<&kube::Error> {
+        match self {
+            Self::Kube(error) => Some(error),
+            Self::Secret(SecretError::Kube { source, .. }) => Some(source),
+            Self::Secret(_) => None,
+        }
+    }
+
+    /// Reports whether a retry cannot succeed.
+    pub fn is_final(&self) -> bool {
+        self.kube().is_some_and(is_final)
+    }
+
+    /// Returns the message for the status.
+    pub fn error_message(&self) -> String {
+        match self {
+            Self::Secret(SecretError::Kube { name, source }) => {
+                format!("Kubernetes refuses Secret {name}: {}", error_message(source))
+            }
+            _ => self
+                .kube()
+                .map_or_else(|| self.to_string(), |error| format!("Kubernetes refuses: {}", error_message(error))),
+        }
+    }
+}

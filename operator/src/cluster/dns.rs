@@ -1,0 +1,177 @@
+//! Updates of the clusters' server blocks in CoreDNS's configuration, for `spec.dns.coreDNS.mode: Patch`.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::api::{Api, PostParams};
+use kube::runtime::reflector::Store;
+use kube::{Client, ResourceExt};
+use operator_access::Trust;
+use operator_access::coredns::{self, CorefileError};
+use operator_api::{ConsulCluster, CoreDns, CoreDnsMode};
+use thiserror::Error;
+
+use crate::cluster::build::display_name;
+use crate::kubernetes::api_error::error_message;
+use crate::process::scope::Scope;
+
+/// Key of CoreDNS's configuration in its ConfigMap.
+const COREFILE: &str = "Corefile";
+/// Key of the server blocks in a ConfigMap for custom configuration, such as `coredns-custom` in AKS and k3s.
+const ADDITION: &str = "concord.server";
+/// Number of retries after concurrent changes.
+const CONFLICTS_MAX: usize = 5;
+/// Interval for detecting deleted clusters.
+const POLL: Duration = Duration::from_secs(1);
+/// Interval for removing blocks of deleted clusters.
+const CLEAN_INTERVAL: Duration = Duration::from_secs(60);
+/// Time after a deletion at which blocks are removed again: a reconciliation in progress can add one after the first
+/// time.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Reason why CoreDNS's configuration was not changed.
+#[derive(Debug, Error)]
+pub enum DnsError {
+    /// The ConfigMap does not exist or does not belong to CoreDNS.
+    #[error("ConfigMap {namespace}/{name} has no {COREFILE}; set spec.dns.coreDNS, or its mode to Manual")]
+    NoCorefile {
+        /// Namespace of the ConfigMap.
+        namespace: String,
+        /// Name of the ConfigMap.
+        name: String,
+    },
+    /// The Corefile cannot be edited.
+    #[error(transparent)]
+    Corefile(#[from] CorefileError),
+    /// Concurrent changes exhausted the retries.
+    #[error("CoreDNS's ConfigMap was changed concurrently during each of {CONFLICTS_MAX} attempts")]
+    Conflicts,
+    /// The API server refused the request.
+    #[error("cannot change CoreDNS's ConfigMap: {}", error_message(.0))]
+    Kube(#[from] kube::Error),
+}
+
+/// Adds or updates the block of a cluster. Returns whether something changed.
+pub async fn insert(client: &Client, cluster: &ConsulCluster, address: &str) -> Result<bool, DnsError> {
+    let name = display_name(cluster);
+    let block = |corefile: &str| coredns::with_block(corefile, &name, &cluster.spec.domain, address);
+    edit(client, &cluster.spec.dns.core_dns, block).await
+}
+
+/// Removes the blocks of clusters that were deleted, disabled them or may not have them. Runs until it is dropped. The deletion of a
+/// cluster does not wait for it.
+pub async fn clean(client: &Client, clusters: &Store<ConsulCluster>, scope: &Scope) {
+    if clusters.wait_until_ready().await.is_err() {
+        // The controller has stopped.
+        return std::future::pending().await;
+    }
+    let mut targets = vec![CoreDns::default()];
+    let (mut known, mut due) = (BTreeSet::new(), Instant::now());
+    loop {
+        let state = clusters.state();
+        let trusted = state.iter().filter(|cluster| scope.trust.includes(&cluster.namespace().unwrap_or_default()));
+        for target in trusted.map(|cluster| &cluster.spec.dns.core_dns) {
+            if !targets.iter().any(|known| is_same_map(known, target)) {
+                targets.push(target.clone());
+            }
+        }
+        let desired = desired(clusters, &scope.trust);
+        let is_gone = known.iter().any(|name| !desired.contains(name));
+        if is_gone || Instant::now() >= due {
+            known = desired;
+            due = Instant::now() + if is_gone { REPEAT_INTERVAL } else { CLEAN_INTERVAL };
+            for target in &targets {
+                if let Err(error) = remove_stale(client, target, clusters, scope).await {
+                    let (namespace, name) = (&target.namespace, &target.config_map);
+                    tracing::debug!("cannot search for old blocks in ConfigMap {namespace}/{name}: {error}");
+                }
+            }
+        } else {
+            known.extend(desired);
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+fn is_same_map(left: &CoreDns, right: &CoreDns) -> bool {
+    (&left.namespace, &left.config_map) == (&right.namespace, &right.config_map)
+}
+
+/// Returns the names of the clusters that have a block.
+fn desired(clusters: &Store<ConsulCluster>, trust: &Trust) -> BTreeSet<String> {
+    let has_block = |cluster: &ConsulCluster| {
+        let dns = &cluster.spec.dns;
+        trust.includes(&cluster.namespace().unwrap_or_default())
+            && dns.service.enabled
+            && dns.core_dns.mode == CoreDnsMode::Patch
+            && cluster.metadata.deletion_timestamp.is_none()
+    };
+    clusters.state().iter().filter(|cluster| has_block(cluster)).map(|cluster| display_name(cluster)).collect()
+}
+
+async fn remove_stale(
+    client: &Client,
+    target: &CoreDns,
+    clusters: &Store<ConsulCluster>,
+    scope: &Scope,
+) -> Result<(), DnsError> {
+    let is_ours = |name: &str| scope.namespace.as_deref().is_none_or(|own| name.split('/').next() == Some(own));
+    let change = |corefile: &str| {
+        // Computed after the text was read, because a cluster is known before its block is written.
+        let desired = desired(clusters, &scope.trust);
+        let names = coredns::blocks(corefile);
+        let stale = names.iter().filter(|name| is_ours(name) && !desired.contains(*name));
+        stale.into_iter().try_fold(corefile.to_owned(), |text, name| coredns::without_block(&text, name))
+    };
+    match edit(client, target, change).await {
+        Ok(true) => tracing::info!("removed blocks of deleted clusters from CoreDNS's configuration"),
+        Ok(false) | Err(DnsError::NoCorefile { .. }) => {}
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+/// Reads, edits and writes the configuration. Returns whether it was changed.
+async fn edit(
+    client: &Client,
+    target: &CoreDns,
+    change: impl Fn(&str) -> Result<String, CorefileError>,
+) -> Result<bool, DnsError> {
+    let api: Api<ConfigMap> = Api::namespaced(client.clone(), &target.namespace);
+    let is_addition = target.config_map.contains("custom");
+    for _ in 0..CONFLICTS_MAX {
+        let missing = || DnsError::NoCorefile { namespace: target.namespace.clone(), name: target.config_map.clone() };
+        let found = api.get_opt(&target.config_map).await?;
+        let is_new = found.is_none();
+        let mut map = found.or_else(|| is_addition.then(ConfigMap::default)).ok_or_else(missing)?;
+        let data = map.data.get_or_insert_default();
+        let key = if data.contains_key(COREFILE) { COREFILE } else { ADDITION };
+        if key == ADDITION && !is_addition {
+            return Err(missing());
+        }
+        let old = data.get(key).cloned().unwrap_or_default();
+        let new = change(&old)?;
+        if new == old {
+            return Ok(false);
+        }
+        if new.is_empty() {
+            data.remove(key)
+        } else {
+            data.insert(key.to_owned(), new)
+        };
+        let written = if is_new {
+            map.metadata.name = Some(target.config_map.clone());
+            api.create(&PostParams::default(), &map).await
+        } else {
+            // The resource version makes this request fail after a concurrent change.
+            api.replace(&map.name_any(), &PostParams::default(), &map).await
+        };
+        match written {
+            Ok(_) => return Ok(true),
+            Err(kube::Error::Api(status)) if status.code == 409 => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(DnsError::Conflicts)
+}

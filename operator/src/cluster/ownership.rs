@@ -1,0 +1,68 @@
+//! Cleanup of deleted clusters through owner references: Kubernetes deletes the objects, and no deletion waits for the
+//! operator. With `deletionPolicy: Delete`, volumes and Secrets are owned by the cluster; otherwise they have no owner.
+
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
+use kube::api::{Api, Patch, PatchParams};
+use kube::{Resource, ResourceExt};
+use operator_api::names::Names;
+use operator_api::{ConsulCluster, DeletionPolicy};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use crate::cluster::context::{Context, OWNERSHIP_INTERVAL};
+use crate::cluster::fetch::Observed;
+use crate::kubernetes::finalizers;
+use crate::secrets;
+
+/// Finalizer that earlier versions set.
+const FINALIZER: &str = "concord.dev/clean-up";
+
+/// Removes the finalizer that earlier versions added.
+pub async fn release(context: &Context, cluster: &ConsulCluster) -> kube::Result<()> {
+    let api: Api<ConsulCluster> = Api::namespaced(context.client.clone(), &cluster.namespace().unwrap_or_default());
+    match finalizers::edit(&api, cluster, |all| all.retain(|finalizer| finalizer != FINALIZER)).await {
+        // The next reconciliation handles the new version.
+        Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
+        other => other,
+    }
+}
+
+/// Adds or removes the cluster as the owner of volumes and Secrets, according to `deletionPolicy`.
+pub async fn own_data(context: &Context, cluster: &ConsulCluster, observed: &Observed) -> kube::Result<()> {
+    let (names, uid) = (Names::of(cluster), cluster.uid().unwrap_or_default());
+    let is_owner = cluster.spec.deletion_policy == DeletionPolicy::Delete;
+    let claims: Api<PersistentVolumeClaim> = Api::namespaced(context.client.clone(), &names.namespace);
+    for claim in observed.claims.iter().filter(|claim| !claim.terminating && claim.owners.contains(&uid) != is_owner) {
+        own(&claims, &claim.name, cluster, is_owner).await?;
+    }
+    if context.is_due(if is_owner { "owned Secrets" } else { "free Secrets" }, cluster, OWNERSHIP_INTERVAL) {
+        let secrets: Api<Secret> = Api::namespaced(context.client.clone(), &names.namespace);
+        for name in secrets::names(&names) {
+            own(&secrets, &name, cluster, is_owner).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Adds the cluster to the owners of an object or removes it, if necessary.
+async fn own<K>(api: &Api<K>, name: &str, cluster: &ConsulCluster, is_owner: bool) -> kube::Result<()>
+where
+    K: Resource + Clone + std::fmt::Debug + DeserializeOwned,
+{
+    let Some(object) = api.get_opt(name).await? else { return Ok(()) };
+    let Some(cluster) = cluster.owner_ref(&()) else { return Ok(()) };
+    let mut owners = object.owner_references().to_vec();
+    if owners.iter().any(|owner| owner.uid == cluster.uid) == is_owner {
+        return Ok(());
+    }
+    owners.retain(|owner| owner.uid != cluster.uid);
+    if is_owner {
+        owners.push(cluster);
+    }
+    // The resource version prevents overwriting a concurrent change.
+    let patch = json!({"metadata": {"ownerReferences": owners, "resourceVersion": object.resource_version()}});
+    match api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await {
+        Err(kube::Error::Api(status)) if status.code == 409 || status.code == 404 => Ok(()),
+        other => other.map(drop),
+    }
+}

@@ -1,0 +1,426 @@
+//! Reconciliation of one cluster: validate, ensure secrets, fetch, build, apply, plan, write the status, act.
+
+use std::time::Duration;
+
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Api, Patch, PatchParams};
+use kube::{Resource, ResourceExt};
+use model::Token;
+use operator_api::names::{MANAGER, Names};
+use operator_api::status::RequestResult;
+use operator_api::{ClientData, ConsulCluster, ConsulClusterStatus, CoreDnsMode};
+use serde_json::json;
+
+use crate::cluster::act::act;
+use crate::cluster::apply::apply;
+use crate::cluster::build::config::client_settings;
+use crate::cluster::build::{Input, build, display_name, pods};
+use crate::cluster::context::{Context, FAILURE_GRACE, ReconcileError};
+use crate::cluster::dns;
+use crate::cluster::fetch::{Observed, fetch};
+use crate::cluster::gossip_rotation;
+use crate::cluster::host_path;
+use crate::cluster::ownership::{own_data, release};
+use crate::cluster::plan::{Action, Plan, PlanSpec, PlanState, plan, time_seconds, time_text};
+use crate::cluster::removed_nodes::find_departed;
+use crate::cluster::request::Request;
+use crate::cluster::status::{Outcome, failed, is_true, status};
+use crate::cluster::validate::validate;
+use crate::cluster::volumes::grow;
+use crate::connect::{LazyClient, management_token};
+use crate::kubernetes::events::Reason;
+use crate::resources::context::REQUEUE_FAILED;
+use crate::secrets::shared::take_over;
+use crate::secrets::{SecretError, SecretValues, Store, StoredSecrets, acl};
+
+/// Requeue delay of clusters that are not ready, if no event arrives earlier.
+const REQUEUE_WORKING: Duration = Duration::from_millis(500);
+/// Requeue delay of ready clusters: their leader can change without a Kubernetes event.
+const REQUEUE_READY: Duration = Duration::from_secs(5);
+/// Interval for checking policies and tokens.
+const ACL_INTERVAL: Duration = Duration::from_secs(60);
+/// Interval for checking whether client agents can store their data on their nodes.
+const CLIENT_DATA_INTERVAL: Duration = Duration::from_secs(60);
+/// Interval for finding client agents of removed nodes.
+const DEPARTED_INTERVAL: Duration = Duration::from_secs(20);
+
+/// Reconciles the cluster once and returns the requeue delay.
+pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Duration, ReconcileError> {
+    let names = Names::of(cluster);
+    let now = Timestamp::now().as_second();
+    let memory = PlanState::of(cluster);
+    let mut outcome = Outcome::default();
+    let refusal = context.refusal(cluster);
+    if cluster.spec.paused || refusal.is_some() {
+        return Box::pin(update_status(context, cluster, refusal, memory, now)).await;
+    }
+    outcome.problems = validate(cluster);
+    let request = match Request::of(cluster) {
+        Ok(request) => request,
+        Err(error) => {
+            outcome.problems.push(error.to_string());
+            None
+        }
+    };
+    let stored = match Box::pin(ensure_secrets(context, cluster, &names, request.as_ref(), now)).await {
+        Err(error) if error.needs_user_action() => {
+            outcome.problems.push(error.to_string());
+            StoredSecrets::default()
+        }
+        other => other?,
+    };
+    outcome.certificates_expire = stored.expires;
+    let token = &stored.material.management;
+    let mut observed = Box::pin(fetch(&context.client, &context.ids, &names, token)).await?;
+    let consul = LazyClient::new(&context.client, &names, &context.trust);
+    let mut decided = Plan { memory: memory.clone(), ..Plan::default() };
+    if outcome.problems.is_empty() {
+        release(context, cluster).await?;
+        own_data(context, cluster, &observed).await?;
+        outcome.storage = grow_volumes(context, cluster, &names, &observed).await?;
+        Box::pin(ensure_objects(context, cluster, &memory, &stored.material, &mut observed, &mut outcome)).await?;
+        outcome.core_dns = ensure_core_dns(context, cluster, &observed).await;
+        if !cluster.spec.hibernate {
+            outcome.acl = ensure_acl(context, cluster, &consul, &observed, &stored).await;
+            decided = plan(&PlanSpec::of(cluster, request.clone(), now), &observed, &memory, now);
+            finish_rotation(&stored, request.as_ref(), &mut decided, now);
+            Box::pin(gossip_rotation::advance(context, cluster, &consul, &stored, request.as_ref(), &mut decided))
+                .await?;
+            remove_departed(context, cluster, &consul, &observed).await;
+            report_repairs(context, cluster, &observed).await;
+        }
+        outcome.gossip_since = stored.material.gossip.as_ref().map(|keys| keys.since.clone());
+    }
+    outcome.refused.extend(context.stored_messages("action", cluster));
+    outcome.missing = missing_pods(context, cluster, &observed, &memory).await?;
+    // The status is written before the action is executed, so that another operator knows what was in progress.
+    let new = status(cluster, &context.defaults, &observed, &outcome, &decided, now);
+    if !report(context, cluster, &new).await? {
+        return Ok(REQUEUE_WORKING);
+    }
+    Box::pin(execute(context, cluster, &consul, &observed, token, &decided.action)).await;
+    let is_quiet = is_true(&new, "Ready") && new.operation.is_none();
+    Ok(match is_quiet || cluster.spec.hibernate {
+        true => REQUEUE_READY,
+        // Each reconciliation sends the refused objects to the API server again.
+        false if !outcome.refused.is_empty() => REQUEUE_FAILED,
+        false => REQUEUE_WORKING,
+    })
+}
+
+/// Applies the cluster's objects and records problems.
+async fn ensure_objects(
+    context: &Context,
+    cluster: &ConsulCluster,
+    memory: &PlanState,
+    material: &SecretValues,
+    observed: &mut Observed,
+    outcome: &mut Outcome,
+) -> kube::Result<()> {
+    let names = Names::of(cluster);
+    let mut input = Input {
+        cluster,
+        names: names.clone(),
+        defaults: &context.defaults,
+        memory,
+        material,
+        dns_address: observed.dns_address.as_deref(),
+        has_monitors: context.has_monitors,
+        allows_host_path: true,
+        namespace_created: &observed.namespace_created,
+    };
+    outcome.client_data = client_data(context, &input).await;
+    input.allows_host_path = !matches!(outcome.client_data, Some(Err(_)));
+    let owner = cluster.uid().unwrap_or_default();
+    let report = apply(&context.client, &context.applied, &names.namespace, &owner, &build(&input)).await?;
+    observed.servers.current &= !report.has_new_template;
+    outcome.problems.extend(report.foreign);
+    outcome.refused = report.refused;
+    if context.has_lasted("apply", cluster, !report.failed.is_empty(), FAILURE_GRACE) {
+        outcome.refused.extend(report.failed);
+    }
+    Ok(())
+}
+
+/// Returns whether client agents can store data on their nodes, or why not; `None` if this is not configured.
+async fn client_data(context: &Context, input: &Input<'_>) -> Option<Result<(), String>> {
+    const KEY: &str = "client data";
+    let (cluster, spec) = (input.cluster, input.spec());
+    if !spec.client.enabled || spec.hibernate || spec.client.data == ClientData::EmptyDir {
+        return None;
+    }
+    if spec.client.data == ClientData::Auto && context.is_due(KEY, cluster, CLIENT_DATA_INTERVAL) {
+        let settings = client_settings(&input.names, spec);
+        let template = |allows_host_path| pods::client(&Input { allows_host_path, ..input.clone() }, &settings);
+        let namespace = &input.names.namespace;
+        match host_path::refusal(&context.client, namespace, &template(true), &template(false)).await {
+            Ok(reason) => context.remember(KEY, cluster, reason.into_iter().collect()),
+            Err(error) => tracing::info!("cannot determine whether {namespace} allows hostPath volumes: {error}"),
+        }
+    }
+    Some(match context.stored_messages(KEY, cluster).first() {
+        Some(reason) if spec.client.data == ClientData::Auto => Err(format!(
+            "services that are registered with a client agent are lost when its pod is replaced, because Kubernetes refuses \
+             volumes of the node: {reason}"
+        )),
+        _ => Ok(()),
+    })
+}
+
+/// Publishes an event for each server that has started with damaged files.
+async fn report_repairs(context: &Context, cluster: &ConsulCluster, observed: &Observed) {
+    let known = context.stored_messages("repairs", cluster);
+    for note in observed.repairs.iter().filter(|note| !known.contains(note)) {
+        context.publish(cluster, Reason::ServerRepaired, note).await;
+        context.remember("repairs", cluster, observed.repairs.clone());
+    }
+}
+
+/// Removes the client agents of deleted nodes from the cluster. Each must be found twice, because its pod may be
+/// restarting.
+async fn remove_departed(context: &Context, cluster: &ConsulCluster, consul: &LazyClient<'_>, observed: &Observed) {
+    const KEY: &str = "departed agents";
+    if observed.raft.is_none() || !context.is_due(KEY, cluster, DEPARTED_INTERVAL) {
+        return;
+    }
+    let names = Names::of(cluster);
+    let Ok(consul) = consul.get().await else { return };
+    let found = match find_departed(&context.client, &names, consul).await {
+        Ok(found) => found,
+        Err(error) => return tracing::debug!("cannot search for client agents of removed nodes: {error}"),
+    };
+    let before = context.stored_messages(KEY, cluster);
+    for node in found.iter().filter(|node| before.contains(node)) {
+        match consul.force_leave(node, false).await {
+            Ok(()) => {
+                let note = format!("{node} no longer has a client agent and left the catalog");
+                context.publish(cluster, Reason::AgentRemoved, &note).await;
+            }
+            Err(error) => tracing::info!("{node} cannot leave the catalog yet: {error}"),
+        }
+    }
+    context.remember(KEY, cluster, found);
+}
+
+/// Executes the planned action. A failure is reported in the status, and the next reconciliation plans the action
+/// again.
+async fn execute(
+    context: &Context,
+    cluster: &ConsulCluster,
+    consul: &LazyClient<'_>,
+    observed: &Observed,
+    token: &Token,
+    action: &Action,
+) {
+    let result = act(&context.client, consul, &Names::of(cluster), observed, token, action).await;
+    let lasts = context.has_lasted("action", cluster, result.is_err(), FAILURE_GRACE);
+    let mut failure = Vec::new();
+    match result {
+        Ok(Some((reason, note))) => {
+            context.metrics.action(&format!("{reason:?}"));
+            context.publish(cluster, reason, &note).await;
+        }
+        Ok(None) => {}
+        Err(error) => {
+            if lasts || error.is_final() {
+                failure.push(error.to_string());
+            }
+            context.publish(cluster, Reason::ActionFailed, &error.to_string()).await;
+        }
+    }
+    context.remember("action", cluster, failure);
+}
+
+/// Returns the reasons why pods are missing; empty if none is.
+async fn missing_pods(
+    context: &Context,
+    cluster: &ConsulCluster,
+    observed: &Observed,
+    memory: &PlanState,
+) -> kube::Result<Vec<String>> {
+    let (spec, clients) = (&cluster.spec, &observed.clients);
+    let size = memory.size_or(spec.server.replicas);
+    let has_servers = i32::try_from(observed.healthy_count()).is_ok_and(|count| count >= size);
+    let has_clients = !spec.client.enabled || (clients.desired > 0 && clients.ready >= clients.desired);
+    let has_mesh = !spec.mesh.enabled || observed.mesh.ready >= observed.mesh.desired.max(1);
+    if spec.hibernate || (has_servers && has_clients && has_mesh) {
+        return Ok(Vec::new());
+    }
+    context.diagnose(cluster, observed, size).await
+}
+
+/// Writes a failure that ended a reconciliation into the status.
+pub async fn fail(context: &Context, cluster: &ConsulCluster, message: &str) {
+    let new = failed(cluster, message, &time_text(Timestamp::now().as_second()));
+    if let Err(error) = report(context, cluster, &new).await {
+        tracing::warn!(cluster = display_name(cluster), "cannot write the status: {error}");
+    }
+}
+
+async fn ensure_secrets(
+    context: &Context,
+    cluster: &ConsulCluster,
+    names: &Names,
+    request: Option<&Request>,
+    now: i64,
+) -> Result<StoredSecrets, SecretError> {
+    let store = Store::new(&context.client, names).with_copies(&context.copies, cluster.uid()).with_owner_of(cluster);
+    if cluster.spec.federation.follows() {
+        take_over(&context.client, &store, cluster).await?;
+    }
+    store.ensure(cluster, request, now).await
+}
+
+/// Updates only the status of a cluster that is paused, or whose spec is not permitted.
+async fn update_status(
+    context: &Context,
+    cluster: &ConsulCluster,
+    not_permitted: Option<String>,
+    memory: PlanState,
+    now: i64,
+) -> Result<Duration, ReconcileError> {
+    let names = &Names::of(cluster);
+    let token = management_token(&context.client, names).await?;
+    let observed = Box::pin(fetch(&context.client, &context.ids, names, &token)).await?;
+    let missing = missing_pods(context, cluster, &observed, &memory).await?;
+    let (plan, outcome) =
+        (Plan { memory, ..Plan::default() }, Outcome { not_permitted, missing, ..Outcome::default() });
+    report(context, cluster, &status(cluster, &context.defaults, &observed, &outcome, &plan, now)).await?;
+    Ok(REQUEUE_READY)
+}
+
+async fn grow_volumes(
+    context: &Context,
+    cluster: &ConsulCluster,
+    names: &Names,
+    observed: &Observed,
+) -> Result<Option<String>, ReconcileError> {
+    let storage = &cluster.spec.server.storage;
+    if storage.ephemeral {
+        return Ok(None);
+    }
+    Ok(grow(&context.client, names, observed, &storage.size).await?)
+}
+
+/// Updates CoreDNS's server block according to the spec. Returns `None` if it is not managed or has no address yet.
+async fn ensure_core_dns(
+    context: &Context,
+    cluster: &ConsulCluster,
+    observed: &Observed,
+) -> Option<Result<(), String>> {
+    if cluster.spec.dns.core_dns.mode != CoreDnsMode::Patch || !cluster.spec.dns.service.enabled {
+        return None;
+    }
+    let address = observed.dns_address.as_ref()?;
+    match dns::insert(&context.client, cluster, address).await {
+        Ok(changed) => {
+            if changed {
+                context.publish(cluster, Reason::CoreDNSPatched, "CoreDNS sends the domain to the cluster").await;
+            }
+            Some(Ok(()))
+        }
+        Err(error) => Some(Err(error.to_string())),
+    }
+}
+
+/// Ensures the policies and tokens of the cluster; `None` if ACLs are disabled.
+async fn ensure_acl(
+    context: &Context,
+    cluster: &ConsulCluster,
+    consul: &LazyClient<'_>,
+    observed: &Observed,
+    stored: &StoredSecrets,
+) -> Option<Result<(), String>> {
+    if !cluster.spec.acl.enabled {
+        return None;
+    }
+    if observed.raft.is_none() {
+        return Some(Err("no server leads".to_owned()));
+    }
+    let old = cluster.status.clone().unwrap_or_default();
+    let is_current = old.observed_generation == cluster.metadata.generation.unwrap_or_default();
+    if is_current && is_true(&old, "ACLReady") && !context.is_due("acl", cluster, ACL_INTERVAL) {
+        return Some(Ok(()));
+    }
+    let client = match consul.get().await {
+        Ok(client) => client,
+        Err(error) => return Some(Err(error.to_string())),
+    };
+    if cluster.spec.federation.follows() {
+        return Some(acl::arrived(client).await);
+    }
+    let result = acl::ensure(client, &stored.material.agent, cluster.spec.acl.anonymous).await;
+    Some(result.map_err(|error| error.to_string()))
+}
+
+/// Completes a request to rotate keys or certificates once all agents use the new ones.
+fn finish_rotation(stored: &StoredSecrets, request: Option<&Request>, decided: &mut Plan, now: i64) {
+    if let Some(request) = request.filter(|_| stored.is_fulfilled && decided.finished.is_none()) {
+        let message = "all agents use the new keys or certificates".to_owned();
+        let (id, finished_at) = (request.id.clone(), time_text(now));
+        decided.finished = Some(RequestResult { id, succeeded: true, message, finished_at });
+    }
+}
+
+/// Writes the status if it changed, and publishes events for important changes. Returns false if the cluster changed in
+/// the meantime; then no action is allowed before the next reconciliation.
+async fn report(context: &Context, cluster: &ConsulCluster, new: &ConsulClusterStatus) -> kube::Result<bool> {
+    let old = cluster.status.clone().unwrap_or_default();
+    if old == *new {
+        return Ok(true);
+    }
+    let api: Api<ConsulCluster> = Api::namespaced(context.client.clone(), &cluster.namespace().unwrap_or_default());
+    let object = json!({
+        "apiVersion": ConsulCluster::api_version(&()),
+        "kind": ConsulCluster::kind(&()),
+        "metadata": {"name": cluster.name_any(), "resourceVersion": cluster.resource_version()},
+        "status": ConsulClusterStatus { mesh: None, ..new.clone() },
+    });
+    let params = PatchParams::apply(MANAGER).force();
+    match api.patch_status(&cluster.name_any(), &params, &Patch::Apply(object)).await {
+        Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => return Ok(false),
+        other => other.map(|_| ())?,
+    }
+    if let Some(ended) = old.operation.as_ref().filter(|_| new.operation.is_none()) {
+        let seconds = Timestamp::now().as_second() - time_seconds(&ended.started_at);
+        context.metrics.operation(&ended.type_, seconds);
+    }
+    for (reason, note) in changes(&old, new) {
+        context.publish(cluster, reason, &note).await;
+    }
+    Ok(true)
+}
+
+/// Returns the events for changes of the status.
+fn changes(old: &ConsulClusterStatus, new: &ConsulClusterStatus) -> Vec<(Reason, String)> {
+    let message = |status: &ConsulClusterStatus, type_: &str| {
+        let found = status.conditions.iter().find(|one| one.type_ == type_ && one.status == "True");
+        found.map(|one| one.message.clone())
+    };
+    let mut messages = Vec::new();
+    if let Some(leader) = new.leader.as_ref().filter(|leader| old.leader.as_ref() != Some(leader)) {
+        messages.push((Reason::LeaderChanged, format!("{leader} leads")));
+    }
+    if is_true(new, "Ready") && !is_true(old, "Ready") {
+        messages.push((Reason::Ready, "every server and client agent is ready".to_owned()));
+    }
+    if is_true(old, "Available") && !is_true(new, "Available") {
+        messages.push((Reason::LeaderLost, "no server knows a leader".to_owned()));
+    }
+    if old.replicas != 0 && old.replicas != new.replicas {
+        messages.push((Reason::Resized, format!("from {} to {} servers", old.replicas, new.replicas)));
+    }
+    for (type_, reason) in [("Stalled", Reason::Stalled), ("QuorumLost", Reason::QuorumLost)] {
+        if let Some(message) = message(new, type_).filter(|text| message(old, type_).as_ref() != Some(text)) {
+            messages.push((reason, message));
+        }
+    }
+    if old.recovery.is_none() && new.recovery.is_some() {
+        messages.push((Reason::QuorumRecovery, "continuing with the remaining servers".to_owned()));
+    }
+    if let Some(ended) = new.last_request.as_ref().filter(|ended| old.last_request.as_ref() != Some(ended)) {
+        let verb = if ended.succeeded { "done" } else { "not done" };
+        messages.push((Reason::RequestEnded, format!("the request {} was {verb}: {}", ended.id, ended.message)));
+    }
+    messages
+}

@@ -1,0 +1,4 @@
+//! Installation and removal of the operator.
+
+pub mod manifest;
+pub mod uninstall;

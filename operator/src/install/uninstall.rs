@@ -1,0 +1,39 @@
+//! Removal of the operator's finalizers when it is uninstalled. Without the operator, nothing deletes the resources'
+//! data in Consul, so their deletion must not wait for it.
+
+use kube::api::{Api, DynamicObject, ListParams};
+use kube::core::{ApiResource, GroupVersionKind};
+use kube::{Client, ResourceExt};
+use operator_api::crds;
+
+use crate::kubernetes::finalizers;
+
+/// Prefix of every finalizer that the operator sets.
+const PREFIX: &str = "concord.dev/";
+
+/// Removes the finalizers of all resources, in one namespace or in all. Returns the number of changed resources.
+///
+/// # Errors
+/// Fails when the API server refuses a request or a resource changes at the same time; then call it again.
+pub async fn release_all(client: &Client, namespace: Option<&str>) -> kube::Result<usize> {
+    let mut released = 0;
+    for names in crds::all().into_iter().map(|definition| definition.spec.names) {
+        let kind = GroupVersionKind::gvk("concord.dev", "v1alpha1", &names.kind);
+        let kind = ApiResource::from_gvk_with_plural(&kind, &names.plural);
+        let api: Api<DynamicObject> = match namespace {
+            Some(namespace) => Api::namespaced_with(client.clone(), namespace, &kind),
+            None => Api::all_with(client.clone(), &kind),
+        };
+        let objects = match api.list(&ListParams::default()).await {
+            // The definition and its resources are already deleted.
+            Err(kube::Error::Api(status)) if status.is_not_found() => continue,
+            other => other?.items,
+        };
+        for object in objects.iter().filter(|object| object.finalizers().iter().any(|it| it.starts_with(PREFIX))) {
+            let api = Api::namespaced_with(client.clone(), &object.namespace().unwrap_or_default(), &kind);
+            finalizers::edit(&api, object, |all| all.retain(|finalizer| !finalizer.starts_with(PREFIX))).await?;
+            released += 1;
+        }
+    }
+    Ok(released)
+}

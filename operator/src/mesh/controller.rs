@@ -1,0 +1,327 @@
+//! Registers the pods of the service mesh in the catalog of each cluster with `spec.mesh.enabled`. The node proxies read them
+//! there.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use k8s_openapi::api::core::v1::{Namespace, Pod};
+use kube::api::Api;
+use kube::runtime::controller::{Action as Requeue, Config};
+use kube::runtime::events::EventType;
+use kube::runtime::reflector::{self, Store};
+use kube::runtime::{Controller, WatchStreamExt as _, watcher};
+use kube::{Resource as _, ResourceExt as _};
+use kubernetes_catalog::identity::Identities;
+use kubernetes_catalog::node_access::{NodeServices, add_services};
+use kubernetes_catalog::pods::{LABEL, MESH, NODE, instances};
+use kubernetes_catalog::{Instances, annotations};
+use model::mesh_pod;
+use operator_access::mesh::holder;
+use operator_api::ConsulCluster;
+use operator_api::names::Names;
+use sidecar_injector::tokens::{self, AclServers};
+use thiserror::Error;
+use tokio::sync::mpsc;
+
+use crate::connect::{ConnectError, connect, response_limit};
+use crate::mesh::node_access::{AccessError, IssuerCache, NodeAccess};
+use crate::mesh::outside_callers;
+use crate::mesh::services::{self, PodWarnings};
+use crate::resources::ResourceContext;
+use crate::resources::context::{REQUEUE_FAILED, run_controller};
+use crate::sync::watches::{Task, Watches};
+use crate::sync::{change_instances, read_instances};
+
+/// Interval for comparing pods and catalog when no change is reported.
+const REQUEUE_SETTLED: Duration = Duration::from_secs(60);
+/// Time for which changes are collected before a reconciliation.
+const DEBOUNCE: Duration = Duration::from_millis(100);
+/// Interval for reporting callers from outside of the mesh.
+const OUTSIDE_INTERVAL: Duration = Duration::from_secs(30);
+/// Timeout for the initial lists.
+const LISTS_MAX: Duration = Duration::from_secs(60);
+
+/// Error of a reconciliation.
+#[derive(Debug, Error)]
+enum MeshError {
+    #[error("the list of pods is not complete yet")]
+    NoFullList,
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error(transparent)]
+    Consul(#[from] client::Error),
+    #[error("cannot change the access of the node proxies: {0}")]
+    Access(#[from] AccessError),
+    #[error("{0}")]
+    Tokens(String),
+    #[error("cannot store the owners of the services: {0}")]
+    Claims(#[from] kube::Error),
+    /// Only some pods are affected, which have events.
+    #[error("{0}")]
+    Pod(String),
+}
+
+/// Pods in the namespaces of the mesh, with their services and instances.
+#[derive(Default)]
+struct Desired {
+    pods: Vec<Arc<Pod>>,
+    identities: Identities,
+    instances: Instances,
+}
+
+/// Caches of pods, and of the namespaces that take part in the mesh.
+struct Lists {
+    pods: Store<Pod>,
+    /// None if the operator watches only one namespace.
+    namespaces: Option<Store<Namespace>>,
+    _tasks: Vec<Task>,
+}
+
+struct Context {
+    resources: Arc<ResourceContext>,
+    watches: Watches,
+    clusters: Store<ConsulCluster>,
+    lists: Mutex<Option<Arc<Lists>>>,
+    issuers: IssuerCache,
+    warnings: PodWarnings,
+    /// UIDs of clusters without registered pods.
+    clean: Mutex<BTreeSet<String>>,
+}
+
+impl Context {
+    /// Returns whether the pods join the mesh of this cluster: a pod can only take part in one.
+    fn has_mesh(&self, cluster: &ConsulCluster) -> bool {
+        let clusters = self.clusters.state();
+        let holder = holder(&self.resources.trust, clusters.iter().map(|other| &**other));
+        cluster.spec.mesh.enabled && holder.is_some_and(|holder| holder.uid() == cluster.uid())
+    }
+
+    /// Returns all known pods.
+    fn pods(&self) -> Vec<Arc<Pod>> {
+        let lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        lists.map(|lists| lists.pods.state()).unwrap_or_default()
+    }
+
+    /// Remembers whether a cluster has registered pods.
+    fn note(&self, uid: String, is_clean: bool) {
+        let mut clean = self.clean.lock().unwrap_or_else(PoisonError::into_inner);
+        if is_clean {
+            clean.insert(uid)
+        } else {
+            clean.remove(&uid)
+        };
+    }
+}
+
+/// Returns the node proxies of a cluster.
+fn proxies<'a>(names: &Names, pods: &'a [Arc<Pod>]) -> impl Iterator<Item = &'a Pod> + use<'a> {
+    let (namespace, labels) = (names.namespace.clone(), names.component_selector("mesh"));
+    pods.iter().map(|pod| &**pod).filter(move |pod| {
+        let has = |(key, value): (&String, &serde_json::Value)| pod.labels().get(key).is_some_and(|it| value == it);
+        pod.namespace().as_ref() == Some(&namespace) && labels.as_object().into_iter().flatten().all(has)
+    })
+}
+
+/// Runs the controller until the program is stopped.
+pub async fn run(resources: Arc<ResourceContext>) {
+    let (watches, woken) = Watches::new(Arc::clone(&resources));
+    let woken = futures::stream::unfold(woken, |mut woken| async { woken.recv().await.map(|word| (word, woken)) });
+    let controller = Controller::new(resources.watched::<ConsulCluster>(), watcher::Config::default())
+        .with_config(Config::default().debounce(DEBOUNCE))
+        .reconcile_all_on(woken);
+    let clusters = controller.store();
+    let (lists, issuers, clean) = (Mutex::default(), IssuerCache::default(), Mutex::default());
+    let context = Context { resources, watches, clusters, lists, issuers, warnings: PodWarnings::default(), clean };
+    let context = Arc::new(context);
+    tokio::select! {
+        () = run_controller(controller, reconcile, Arc::clone(&context)) => {}
+        () = report_outside_callers(&context) => {}
+    }
+}
+
+/// Keeps the callers from outside of the mesh in the status of all clusters. Never ends.
+async fn report_outside_callers(context: &Context) {
+    loop {
+        tokio::time::sleep(OUTSIDE_INTERVAL).await;
+        let pods = context.pods();
+        for cluster in context.clusters.state() {
+            let proxies =
+                proxies(&Names::of(&cluster), &pods).filter_map(|proxy| proxy.status.as_ref()?.pod_ip.clone());
+            // The status names pods of all namespaces, so only the cluster with the mesh gets it.
+            let proxies: Option<Vec<String>> = context.has_mesh(&cluster).then(|| proxies.collect());
+            if let Err(error) =
+                outside_callers::report(&context.resources.client, &cluster, proxies.as_deref(), &pods).await
+            {
+                tracing::warn!("cannot report the callers from outside of the mesh: {error}");
+            }
+        }
+    }
+}
+
+async fn reconcile(cluster: Arc<ConsulCluster>, context: Arc<Context>) -> kube::Result<Requeue> {
+    let uid = cluster.uid().unwrap_or_default();
+    let is_clean = || context.clean.lock().unwrap_or_else(PoisonError::into_inner).contains(&uid);
+    let is_enabled = context.has_mesh(&cluster);
+    if cluster.spec.hibernate || cluster.spec.paused || cluster.metadata.deletion_timestamp.is_some() {
+        return Ok(Requeue::await_change());
+    }
+    // The status of a cluster explains why it does not get the mesh. Its catalog stays as it is.
+    if cluster.spec.mesh.enabled && !is_enabled {
+        return Ok(Requeue::requeue(REQUEUE_SETTLED));
+    }
+    if !is_enabled && is_clean() {
+        return Ok(Requeue::await_change());
+    }
+    let outcome = synchronize(&context, &cluster, is_enabled).await;
+    context.note(uid, !is_enabled && outcome.is_ok());
+    let Err(error) = outcome else { return Ok(Requeue::requeue(REQUEUE_SETTLED)) };
+    if !is_enabled {
+        return Ok(Requeue::requeue(REQUEUE_SETTLED));
+    }
+    let is_ready = cluster.status.as_ref().is_some_and(|status| crate::cluster::status::is_true(status, "Ready"));
+    // Without these keys, no proxy becomes ready.
+    let is_lasting = matches!(error, MeshError::Access(AccessError::Keys(_)));
+    if (is_ready || is_lasting) && !matches!(error, MeshError::Pod(_)) {
+        let note = format!("cannot register the pods of the mesh: {error}");
+        context.resources.event(&*cluster, EventType::Warning, "MeshNotCurrent", &note).await;
+    }
+    Ok(Requeue::requeue(REQUEUE_FAILED))
+}
+
+/// Registers and deregisters pods, so that the catalog has exactly those of the mesh. With ACLs, the proxy of a node can get the
+/// certificate of a service before the first pod of this service is registered there, and until the last one is deregistered.
+async fn synchronize(context: &Context, cluster: &ConsulCluster, is_enabled: bool) -> Result<(), MeshError> {
+    let kube = &context.resources.client;
+    let names = Names::of(cluster);
+    let consul =
+        connect(kube, &names).await?.with_response_limit(response_limit(&context.resources.trust, &names.namespace));
+    let mut desired = if is_enabled { desired(context, cluster).await? } else { Desired::default() };
+    if !cluster.spec.mesh.cni.enabled {
+        // The node proxies remove their network plugin.
+        desired.instances.remove(mesh_pod::NAMESPACES);
+    }
+    let registered = read_instances(&consul, NODE, MESH).await?;
+    let access = NodeAccess { kube, consul: &consul, cluster };
+    let has_logins = is_enabled && cluster.spec.acl.enabled;
+    // Nodes without services have a policy too, so that their proxies can log in.
+    let all = context.pods();
+    let nodes = proxies(&names, &all).filter_map(|proxy| proxy.spec.as_ref()?.node_name.clone());
+    let mut after: NodeServices = nodes.map(|node| (node, BTreeSet::new())).collect();
+    add_services(&mut after, &desired.instances);
+    let mut before = after.clone();
+    add_services(&mut before, &registered.0);
+    let extended = if has_logins { access.ensure(&before, &context.issuers).await } else { Ok(()) };
+    if extended.is_err() {
+        // New pods would have no certificate. The others stay current.
+        desired.instances.retain(|id, new| registered.0.get(id).is_some_and(|old| old.name == new.name));
+    }
+    let refused = change_instances(&consul, NODE, &desired.instances, &registered).await?;
+    let mut failures: Vec<_> =
+        refused.into_iter().map(|(id, error)| (id, format!("cannot register the pod: {error}"))).collect();
+    if cluster.spec.acl.enabled {
+        failures.extend(synchronize_tokens(kube, &consul, cluster, &desired).await?);
+    }
+    if is_enabled {
+        context.warnings.publish(&context.resources, &desired.pods, &desired.identities, &failures).await;
+    }
+    extended?;
+    if has_logins && before != after {
+        access.ensure(&after, &context.issuers).await?;
+    } else if cluster.spec.acl.enabled && !is_enabled {
+        access.remove().await?;
+    }
+    failures.into_iter().next().map_or(Ok(()), |(_, message)| Err(MeshError::Pod(message)))
+}
+
+/// Keeps a token for each pod with Envoy. Returns the UIDs of pods without one, with the reasons.
+async fn synchronize_tokens(
+    kube: &kube::Client,
+    consul: &client::Client,
+    cluster: &ConsulCluster,
+    desired: &Desired,
+) -> Result<Vec<(String, String)>, MeshError> {
+    let spec = &cluster.spec;
+    let primary_datacenter = spec.federation.primary_datacenter.as_deref().unwrap_or_default();
+    let servers = AclServers { consul, datacenter: &spec.datacenter, primary_datacenter };
+    tokens::synchronize(kube, &servers, &desired.pods, &desired.identities.services).await.map_err(MeshError::Tokens)
+}
+
+/// Returns all pods in the mesh with their instances.
+async fn desired(context: &Context, cluster: &ConsulCluster) -> Result<Desired, MeshError> {
+    let services = context.watches.full_list().await.ok_or(MeshError::NoFullList)?;
+    let lists = Arc::clone(
+        context
+            .lists
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get_or_insert_with(|| Arc::new(start_lists(&context.resources, &context.watches.waker()))),
+    );
+    let ready = async {
+        lists.pods.wait_until_ready().await.ok()?;
+        match &lists.namespaces {
+            Some(namespaces) => namespaces.wait_until_ready().await.ok(),
+            None => Some(()),
+        }
+    };
+    tokio::time::timeout(LISTS_MAX, ready).await.ok().flatten().ok_or(MeshError::NoFullList)?;
+    let namespaces: BTreeSet<String> = match &lists.namespaces {
+        Some(namespaces) => namespaces.state().iter().map(|namespace| namespace.name_any()).collect(),
+        None => context.resources.namespace.iter().cloned().collect(),
+    };
+    let mut pods = lists.pods.state();
+    pods.retain(|pod| pod.namespace().is_some_and(|namespace| namespaces.contains(&namespace)));
+    for namespace in lists.namespaces.iter().flat_map(Store::state) {
+        let own = pods.iter_mut().filter(|pod| pod.metadata.namespace == namespace.metadata.name);
+        own.for_each(|pod| annotations::inherit(pod, &namespace));
+    }
+    let identities = services::assign(&context.resources.client, cluster, &pods, &namespaces).await?;
+    let instances = instances(&pods, &identities.services, &services, &namespaces, context.resources.trust.own());
+    Ok(Desired { pods, identities, instances })
+}
+
+fn start_lists(resources: &ResourceContext, wake: &mpsc::Sender<()>) -> Lists {
+    let (pods, writer) = reflector::store();
+    let events = watcher(resources.watched::<Pod>(), watcher::Config::default()).default_backoff().modify(shrink);
+    let mut tasks = vec![notify(events.reflect(writer).map_ok(drop), wake)];
+    let namespaces = resources.namespace.is_none().then(|| {
+        let (namespaces, writer) = reflector::store();
+        let labeled = watcher::Config::default().labels(&format!("{}={}", LABEL.0, LABEL.1));
+        let events =
+            watcher(Api::<Namespace>::all(resources.client.clone()), labeled).default_backoff().reflect(writer);
+        tasks.push(notify(events.map_ok(drop), wake));
+        namespaces
+    });
+    Lists { pods, namespaces, _tasks: tasks }
+}
+
+/// Removes the large parts of a pod that are not needed.
+fn shrink(pod: &mut Pod) {
+    pod.meta_mut().managed_fields = None;
+    let Some(spec) = pod.spec.as_mut() else { return };
+    (spec.volumes, spec.affinity) = (None, None);
+    for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
+        (container.env, container.env_from, container.volume_mounts) = (None, None, None);
+    }
+}
+
+/// Sends a notification after each change.
+fn notify(
+    changes: impl futures::Stream<Item = Result<(), watcher::Error>> + Send + 'static,
+    wake: &mpsc::Sender<()>,
+) -> Task {
+    let wake = wake.clone();
+    Task(tokio::spawn(async move {
+        futures::pin_mut!(changes);
+        while let Some(change) = changes.next().await {
+            match change {
+                // A notification is already pending.
+                Ok(()) => {
+                    let _ = wake.try_send(());
+                }
+                Err(error) => tracing::warn!("watching the pods of the mesh: {error}"),
+            }
+        }
+    }))
+}

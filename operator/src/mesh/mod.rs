@@ -1,0 +1,7 @@
+//! Service mesh on Kubernetes: the pods in the catalog, the access of node proxies, and the webhook for Envoy.
+
+pub mod controller;
+pub mod node_access;
+pub mod outside_callers;
+pub mod services;
+pub mod webhook;

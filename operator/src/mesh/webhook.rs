@@ -1,0 +1,184 @@
+//! Webhook that adds Envoy to pods. The leader keeps its CA, in a Secret and in the webhook's configuration. All replicas read
+//! the Secret and serve, each with its own certificate.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow};
+use k8s_openapi::ByteString;
+use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{Api, ListParams, Patch, PatchParams};
+use kube::{Client, Resource as _};
+use operator_api::ConsulCluster;
+use operator_api::names::{MANAGER, Names, PORT_GRPC, PORT_HTTP};
+use serde_json::{Value, json};
+use sidecar_injector::InjectorSettings;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::cluster::build::pods;
+use crate::process::scope::Scope;
+use crate::secrets::authority::{CertificateAuthority, Leaf, Subject};
+use crate::secrets::texts;
+
+/// Name of the webhook's configuration, its Service and the Secret with its CA.
+pub const NAME: &str = operator_access::rules::WEBHOOK;
+/// Name of the webhook in its configuration.
+pub const WEBHOOK: &str = "sidecar-injector.concord.dev";
+/// Port on which each replica serves.
+pub const PORT: u16 = 9443;
+/// Lifetimes of the CA and of certificates.
+const AUTHORITY_LIFE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+const CERTIFICATE_LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
+/// Interval at which the Secret and the configuration are read.
+const REFRESH: Duration = Duration::from_secs(30);
+/// Pause until there is a first certificate, and first pause after a failure.
+const RETRY: Duration = Duration::from_secs(1);
+/// Time in seconds until every replica has read a changed CA.
+const SPREAD_SECONDS: i64 = 600;
+
+/// Serves the webhook until the program ends. `namespace` is that of the operator; without one, nothing is served.
+///
+/// # Errors
+/// Fails when the port is in use.
+pub async fn serve(client: Client, namespace: Option<String>, scope: Scope) -> Result<()> {
+    let Some(namespace) = namespace else { return std::future::pending().await };
+    let mut certificate = Certificate { client: client.clone(), namespace, leaf: None };
+    let first = loop {
+        if let Some(first) = certificate.renew().await {
+            break first;
+        }
+        sleep(RETRY).await;
+    };
+    let socket = TcpListener::bind(&model::listen_candidates((Ipv4Addr::UNSPECIFIED, PORT).into())[..]).await;
+    let socket = socket.with_context(|| format!("cannot listen on port {PORT} for the webhook"))?;
+    let (sender, tls) = watch::channel(first);
+    let renewing = async {
+        loop {
+            sleep(REFRESH).await;
+            if let Some(next) = certificate.renew().await {
+                sender.send_replace(next);
+            }
+        }
+    };
+    let scope = Arc::new(scope);
+    let read = move || {
+        let (client, scope) = (client.clone(), Arc::clone(&scope));
+        async move { settings(&client, &scope).await }
+    };
+    tokio::select! {
+        result = sidecar_injector::serve(socket, tls, read) => result.context("the webhook stopped"),
+        () = renewing => Ok(()),
+    }
+}
+
+/// Certificate of a replica.
+struct Certificate {
+    client: Client,
+    namespace: String,
+    leaf: Option<Leaf>,
+}
+
+impl Certificate {
+    /// Returns the TLS settings if a new certificate is due.
+    async fn renew(&mut self) -> Option<Arc<rustls::ServerConfig>> {
+        self.try_renew().await.unwrap_or_else(|error| {
+            tracing::warn!("cannot renew the certificate of the webhook: {error:#}");
+            None
+        })
+    }
+
+    async fn try_renew(&mut self) -> Result<Option<Arc<rustls::ServerConfig>>> {
+        let Some(authority) = read_authority(&self.client, &self.namespace).await? else { return Ok(None) };
+        let subject = Subject { name: format!("{NAME}.{}.svc", self.namespace), others: Vec::new() };
+        let leaf = Leaf::next(self.leaf.as_ref(), &authority, &subject, CERTIFICATE_LIFE, None, now())?;
+        let Some(leaf) = leaf else { return Ok(None) };
+        let config = sidecar_injector::certificate(&leaf.pair.certificate, &leaf.pair.key);
+        self.leaf = Some(leaf);
+        config.map(Some).map_err(|cause| anyhow!(cause))
+    }
+}
+
+/// Returns the settings for pods, or why they cannot join a mesh.
+async fn settings(client: &Client, scope: &Scope) -> Result<InjectorSettings, String> {
+    let clusters = Api::<ConsulCluster>::all(client.clone()).list(&ListParams::default()).await;
+    let clusters = clusters.map_err(|error| format!("cannot list the ConsulClusters: {error}"))?;
+    let cluster = operator_access::mesh::holder(&scope.trust, &clusters.items)
+        .ok_or("no ConsulCluster has a mesh: set spec.mesh.enabled, or remove the annotation that asks for Envoy")?;
+    let (spec, names) = (&cluster.spec, Names::of(cluster));
+    let agent = format!("{}.{}.svc", names.agent_service(), names.namespace);
+    Ok(InjectorSettings {
+        agent_image: pods::image(spec, &scope.defaults),
+        envoy_image: spec.mesh.envoy_image.clone(),
+        pull_policy: json!(spec.image.pull_policy).as_str().unwrap_or_default().to_owned(),
+        agent: format!("http://{agent}:{PORT_HTTP}"),
+        agent_grpc: format!("{agent}:{PORT_GRPC}"),
+        has_acl: spec.acl.enabled,
+    })
+}
+
+/// Creates and rotates the CA, and keeps it in the webhook's configuration. Never ends.
+pub async fn maintain_ca(client: &Client, namespace: Option<String>) {
+    let Some(namespace) = namespace else { return std::future::pending().await };
+    let mut retry = RETRY;
+    loop {
+        if let Err(error) = ensure_authority(client, &namespace).await {
+            // Helm creates the configuration after the operator.
+            tracing::warn!("cannot configure the webhook that adds Envoy to pods, will retry: {error:#}");
+            sleep(retry).await;
+            retry = (retry * 2).min(REFRESH);
+        } else {
+            retry = RETRY;
+            sleep(REFRESH).await;
+        }
+    }
+}
+
+async fn ensure_authority(client: &Client, namespace: &str) -> Result<()> {
+    let configurations: Api<MutatingWebhookConfiguration> = Api::all(client.clone());
+    let configuration = configurations.get_opt(NAME).await?;
+    let configuration = configuration.with_context(|| {
+        format!("the MutatingWebhookConfiguration {NAME} is missing: apply operator.yaml again, or run helm upgrade")
+    })?;
+    let old = read_authority(client, namespace).await?;
+    let next = match &old {
+        None => Some(CertificateAuthority::new(NAME, AUTHORITY_LIFE, now())?),
+        Some(old) => old.next(NAME, AUTHORITY_LIFE, None, SPREAD_SECONDS, now())?,
+    };
+    if let Some(next) = &next {
+        let secret = json!({
+            "apiVersion": "v1",
+            "kind": "Secret",
+            // Deleted together with the configuration.
+            "metadata": {"name": NAME, "ownerReferences": [configuration.owner_ref(&())]},
+            "stringData": next.data(),
+        });
+        let secrets: Api<Secret> = Api::namespaced(client.clone(), namespace);
+        secrets.patch(NAME, &PatchParams::apply(MANAGER).force(), &Patch::Apply(&secret)).await?;
+    }
+    let Some(authority) = next.or(old) else { return Ok(()) };
+    let trusted = ByteString(authority.trusted().into_bytes());
+    let webhooks = configuration.webhooks.iter().flatten();
+    if webhooks
+        .filter(|webhook| webhook.name == WEBHOOK)
+        .any(|webhook| webhook.client_config.ca_bundle.as_ref() == Some(&trusted))
+    {
+        return Ok(());
+    }
+    let webhook = json!({"name": WEBHOOK, "clientConfig": {"caBundle": trusted}});
+    let patch: Value = json!({"webhooks": [webhook]});
+    configurations.patch(NAME, &PatchParams::default(), &Patch::Strategic(&patch)).await?;
+    Ok(())
+}
+
+async fn read_authority(client: &Client, namespace: &str) -> Result<Option<CertificateAuthority>> {
+    let secret = Api::<Secret>::namespaced(client.clone(), namespace).get_opt(NAME).await?;
+    Ok(secret.and_then(|secret| CertificateAuthority::of(&texts(&secret))))
+}
+
+fn now() -> i64 {
+    k8s_openapi::jiff::Timestamp::now().as_second()
+}

@@ -1,0 +1,143 @@
+//! Tests with many variants of valid specs. The API server normalizes them, and the operator must neither apply them
+//! repeatedly nor miss a change.
+
+use operator::cluster::apply::{Report, apply};
+use operator::cluster::build::{Defaults, Input, build};
+use operator::cluster::plan::PlanState;
+use operator::kubernetes::applied::Applied;
+use operator::secrets::SecretValues;
+use operator_api::ConsulCluster;
+use operator_api::names::Names;
+use serde_json::{Value, json};
+
+use super::world::World;
+
+/// Number of tested specs. Together, they contain every variant and every part of a pod template.
+const SPECS: usize = 12;
+const NAMESPACE: &str = "spellings";
+
+/// Returns variants of CPU and memory limits. Numbers and strings are both valid.
+fn limits() -> (Vec<Value>, Vec<Value>) {
+    let cpu = ["1000m", "1", "0.05", ".5", "1e0", "50000u", "1.50"].map(Value::from);
+    let memory =
+        ["1024Mi", "1Gi", "1073741824", "1e9", "1.5Gi", "600M", "1073741824000m", "1048576Ki"].map(Value::from);
+    let cpu = cpu.into_iter().chain([json!(1), json!(0.5), json!(2.0)]).collect();
+    (cpu, memory.into_iter().chain([json!(1_073_741_824_u64), json!(1e9)]).collect())
+}
+
+/// Returns variants of the smallest limits, because Kubernetes refuses requests above a limit.
+fn requests() -> (Vec<Value>, Vec<Value>) {
+    let cpu = ["0.05", ".05", "50m", "5e-2", "50000u"].map(Value::from);
+    let memory = ["600M", "6e8", "600000k", "600000000000m"].map(Value::from);
+    (cpu.into_iter().chain([json!(0.05)]).collect(), memory.into_iter().chain([json!(600_000_000)]).collect())
+}
+
+/// Returns parts of a pod template that the API server drops, completes or normalizes.
+fn templates(memory: &Value) -> Vec<Value> {
+    let container = |content: Value| {
+        let mut container = content;
+        container["name"] = "consul".into();
+        json!({"spec": {"containers": [container]}})
+    };
+    vec![
+        json!({}),
+        json!({"metadata": {"annotations": {"example.test/a": ""}, "labels": {"team": "a"}}}),
+        json!({"spec": {"hostNetwork": false, "nodeSelector": {}, "initContainers": [], "tolerations": []}}),
+        json!({"spec": {"tolerations": [{"operator": "Exists"}], "priorityClassName": "", "schedulerName": ""}}),
+        json!({"spec": {"securityContext": {"supplementalGroups": [], "sysctls": []}, "shareProcessNamespace": false}}),
+        json!({"spec": {"volumes": [{"name": "more", "emptyDir": {"sizeLimit": memory, "medium": ""}}]}}),
+        json!({"spec": {"volumes": [{"name": "host", "hostPath": {"path": "/tmp/x", "type": ""}}]}}),
+        json!({"spec": {"containers": [{"name": "side", "image": "a:1", "command": [], "resources": {"limits": {"memory": memory}}}]}}),
+        container(json!({"env": [{"name": "EMPTY", "value": ""}, {"name": "SET", "value": "1"}]})),
+        container(json!({"resources": {"limits": {"ephemeral-storage": memory}}})),
+        container(
+            json!({"livenessProbe": {"initialDelaySeconds": 0, "successThreshold": 1}, "stdin": false, "tty": false}),
+        ),
+        container(json!({"ports": [{"name": "more", "containerPort": 9000}], "workingDir": ""})),
+    ]
+}
+
+/// Returns a spec with the next variant of each field.
+fn spec(number: usize) -> Value {
+    let ((least_cpu, least_memory), (cpu, memory)) = (requests(), limits());
+    let size = memory[number % memory.len()].clone();
+    let mut resources = json!({});
+    for (field, name, values) in [
+        ("requests", "cpu", least_cpu),
+        ("requests", "memory", least_memory),
+        ("limits", "cpu", cpu),
+        ("limits", "memory", memory),
+    ] {
+        // The last specs use defaults for fields with fewer variants.
+        if let Some(value) = values.get(number) {
+            resources[field][name] = value.clone();
+        }
+    }
+    let templates = templates(&size);
+    let (server, client) = (&templates[number % templates.len()], &templates[(number + 5) % templates.len()]);
+    json!({
+        "paused": true,
+        "server": {"replicas": 1, "resources": resources, "podTemplate": server, "storage": {"size": "1024Mi"}},
+        "client": {"resources": resources, "podTemplate": client},
+        "services": {"http": {"annotations": {"example.test/empty": ""}}},
+    })
+}
+
+/// Applies the objects of a cluster, as the operator does.
+fn applied(world: &World, applied: &Applied, object: &Value) -> Report {
+    let cluster: ConsulCluster = serde_json::from_value(object.clone()).expect("a cluster");
+    let defaults = Defaults { image: "concord:test".to_owned(), version: "1.0.0".to_owned() };
+    let objects = build(&Input {
+        cluster: &cluster,
+        names: Names::of(&cluster),
+        defaults: &defaults,
+        memory: &PlanState::default(),
+        material: &SecretValues::default(),
+        dns_address: Some("10.96.0.53"),
+        has_monitors: false,
+        allows_host_path: true,
+        namespace_created: "2026-12-21T08:00:00Z",
+    });
+    let owner = cluster.metadata.uid.expect("a UID");
+    let report = world.with_client(|client| async move { apply(&client, applied, NAMESPACE, &owner, &objects).await });
+    report.unwrap_or_else(|error| panic!("{object}: {error}"))
+}
+
+/// Returns the resource versions of all objects in the namespace. They do not change if a write changes nothing.
+fn versions(world: &World) -> Vec<(String, String)> {
+    let kinds = ["api/v1:services", "api/v1:configmaps", "apis/apps/v1:statefulsets", "apis/apps/v1:daemonsets"];
+    let mut all = Vec::new();
+    for (group, kind) in kinds.iter().filter_map(|kind| kind.split_once(':')) {
+        let list = world.call("GET", &format!("/{group}/namespaces/{NAMESPACE}/{kind}"), None).expect("a list");
+        for item in list["items"].as_array().into_iter().flatten() {
+            let text = |field: &str| item["metadata"][field].as_str().unwrap_or_default().to_owned();
+            all.push((format!("{kind}/{}", text("name")), text("resourceVersion")));
+        }
+    }
+    all
+}
+
+pub fn spellings(world: &World) {
+    world.namespace(NAMESPACE);
+    let known = Applied::default();
+    for number in 0..SPECS {
+        let object = json!({
+            "apiVersion": "concord.dev/v1alpha1", "kind": "ConsulCluster",
+            "metadata": {"name": format!("c{number}"), "namespace": NAMESPACE}, "spec": spec(number),
+        });
+        let mut created = world.create(&object);
+        let first = applied(world, &known, &created);
+        assert!(first.has_new_template && first.refused.is_empty() && first.failed.is_empty(), "{object}: {first:?}");
+        let before = versions(world);
+        assert!(!applied(world, &known, &created).has_new_template, "{object}");
+        // A restarted operator applies everything once more, without changing anything.
+        assert!(!applied(world, &Applied::default(), &created).has_new_template, "{object}");
+        assert_eq!(versions(world), before, "{object}");
+        // A later change must be applied.
+        created["spec"]["server"]["podTemplate"]["metadata"]["annotations"]["a"] = "b".into();
+        assert!(applied(world, &known, &created).has_new_template, "{object}");
+        let path = format!("/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/c{number}-server");
+        let live = world.call("GET", &path, None).expect("a StatefulSet");
+        assert_eq!(live["spec"]["template"]["metadata"]["annotations"]["a"], "b", "{object}");
+    }
+}
