@@ -121,7 +121,11 @@ fn more_stats(raft: Option<&RaftNode>, lan: &Pool) -> StatGroups {
             groups.insert("raft".to_owned(), raft.stats());
         }
         None => {
-            let servers = lan.members().iter().filter(|member| member.tags.get("role") == Some("consul")).count();
+            let servers = lan
+                .members()
+                .iter()
+                .filter(|member| serf::member_tags::kind(member) == Some(serf::member_tags::AgentKind::Server))
+                .count();
             set("known_servers", servers.to_string());
         }
     }

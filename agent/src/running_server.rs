@@ -95,6 +95,7 @@ impl RunningServer {
             .with_mesh(&config.connect)
             .with_auto_config(AutoConfigServer::new(config, tls)?)
             .with_datacenters(Arc::new(others.with_source(config.bind_addr)))
+            .with_source(migration::Source::of(config).context("migration")?)
             .with_replicator(Replicator::of(config));
         let local = Arc::new(local);
         let counted = local.clone();

@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result};
 use config::{Config, GossipTiming};
 use model::NodeId;
 use rand::Rng as _;
+use serf::member_tags::AgentKind;
 use serf::{Pool, PoolConfig, PoolEncryption, keyring_file, member_tags};
 
 use crate::tasks::Tasks;
@@ -24,6 +25,7 @@ pub(crate) async fn start_lan(config: &Config, id: &NodeId) -> Result<Pool> {
     let base = Timing { reconnect_timeout: config.reconnect_timeout, ..Timing::lan() };
     let snapshot = serf_file(config, "local.snapshot")?;
     let admission = match (config.server, snapshot.as_deref().is_some_and(Path::exists)) {
+        (true, _) if config.migration.is_some() => Admission::MigratingServer,
         (true, _) => Admission::Server,
         (false, true) => Admission::ReturningClient,
         (false, false) => Admission::Datacenter,
@@ -32,7 +34,7 @@ pub(crate) async fn start_lan(config: &Config, id: &NodeId) -> Result<Pool> {
         name: config.node_name.clone(),
         bind: SocketAddr::new(config.serf_lan_bind, port),
         advertise: SocketAddr::new(config.advertise_addr, port),
-        tags: member_tags::tags(config, id),
+        tags: member_tags::lan_tags(config, id),
         timing: timing(&base, &config.gossip_lan),
         seed: rand::rng().random(),
         snapshot,
@@ -154,7 +156,7 @@ pub(crate) fn flood(tasks: &Tasks, lan: &Pool, wan: &Pool, datacenter: &str) {
 fn missing_in_wan(lan: &[Arc<Member>], wan: &[Arc<Member>], datacenter: &str) -> Vec<SocketAddr> {
     let there = |name: &str| wan.iter().any(|member| *member.name == *name && member.status == Status::Alive);
     lan.iter()
-        .filter(|member| member.status == Status::Alive && member_tags::tag(member, "role") == "consul")
+        .filter(|member| member.status == Status::Alive && member_tags::kind(member) == Some(AgentKind::Server))
         .filter(|member| member_tags::tag(member, "dc") == datacenter && !there(&wan_name(&member.name, datacenter)))
         .filter_map(|member| {
             let port = member_tags::tag(member, "wan_join_port").parse().ok()?;

@@ -92,6 +92,15 @@ impl Agent {
         self.restart_at(self.address);
     }
 
+    /// Like [`Agent::restart`], with another program.
+    ///
+    /// # Panics
+    /// Panics when it cannot be started.
+    pub fn restart_as(&mut self, program: &Program) {
+        self.program = program.clone();
+        self.restart();
+    }
+
     /// Like [`Agent::restart`], with another address.
     ///
     /// # Panics

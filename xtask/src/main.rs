@@ -72,7 +72,9 @@ Long tests and measurements:
   alerts            Test the alerting rules with promtool, and with a real Prometheus and three servers
   attacks           Measure what callers without credentials can cause on each port, or on --ports=N,N
   bench             Compare performance with Consul, etcd and Unbound; see --help
-  compare [mesh]    Compare server failures on Kubernetes with Consul, or the node proxies with Envoy
+  compare           Compare server failures on Kubernetes with Consul
+                      mesh       compare the node proxies with Envoy
+                      migration  move a StatefulSet of Consul to a ConsulCluster
   faults            Test Concord and Consul with network and disk faults; see --help
   fuzz              Fuzz all parsers of external data with libFuzzer; see --help
   instructions      Compare instruction counts of hot paths with the recorded ones

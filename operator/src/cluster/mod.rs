@@ -1,4 +1,4 @@
-//! Steps to reconcile one cluster. [`crate::cluster::reconcile`] runs them in order.
+//! Controller of clusters. [`reconcile`] runs the steps for one cluster in order.
 
 pub mod act;
 pub mod apply;
@@ -10,6 +10,7 @@ pub mod dns;
 pub mod fetch;
 pub mod gossip_rotation;
 pub mod host_path;
+pub mod migration;
 pub mod node_data;
 pub mod ownership;
 pub mod plan;

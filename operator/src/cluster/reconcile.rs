@@ -8,7 +8,7 @@ use kube::{Resource, ResourceExt};
 use model::Token;
 use operator_api::names::{MANAGER, Names};
 use operator_api::status::RequestResult;
-use operator_api::{ClientData, ConsulCluster, ConsulClusterStatus, CoreDnsMode};
+use operator_api::{Anonymous, ClientData, ConsulCluster, ConsulClusterStatus, CoreDnsMode};
 use serde_json::json;
 
 use crate::cluster::act::act;
@@ -82,6 +82,9 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
         outcome.core_dns = ensure_core_dns(context, cluster, &observed).await;
         if !cluster.spec.hibernate {
             outcome.acl = ensure_acl(context, cluster, &consul, &observed, &stored).await;
+            if let Some(wanted) = &cluster.spec.migration {
+                outcome.migration = Some(Box::pin(super::migration::advance(wanted, &consul)).await);
+            }
             decided = plan(&PlanSpec::of(cluster, request.clone(), now), &observed, &memory, now);
             finish_rotation(&stored, request.as_ref(), &mut decided, now);
             Box::pin(gossip_rotation::advance(context, cluster, &consul, &stored, request.as_ref(), &mut decided))
@@ -349,7 +352,9 @@ async fn ensure_acl(
     if cluster.spec.federation.follows() {
         return Some(acl::arrived(client).await);
     }
-    let result = acl::ensure(client, &stored.material.agent, cluster.spec.acl.anonymous).await;
+    // The anonymous token of a Consul that is in use gets no further permissions.
+    let anonymous = if cluster.spec.migration.is_some() { Anonymous::None } else { cluster.spec.acl.anonymous };
+    let result = acl::ensure(client, &stored.material.agent, anonymous).await;
     Some(result.map_err(|error| error.to_string()))
 }
 

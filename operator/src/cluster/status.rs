@@ -32,6 +32,8 @@ pub struct Outcome {
     pub certificates_expire: Option<i64>,
     /// Time since which the current gossip key is in use.
     pub gossip_since: Option<String>,
+    /// Progress of the migration; `None` if it was not asked for.
+    pub migration: Option<operator_api::MigrationProgress>,
 }
 
 /// Returns the status to write. `now` is in seconds since 1970.
@@ -81,6 +83,7 @@ pub fn status(
         },
         // Another controller writes it.
         mesh: old.mesh,
+        migration: outcome.migration.clone().or(old.migration).filter(|_| spec.migration.is_some()),
         core_dns_snippet: manual.then(|| names.snippet()),
         operation: memory.operation.clone(),
         last_request: plan.finished.clone().or(old.last_request),

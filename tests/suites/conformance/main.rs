@@ -16,6 +16,7 @@ mod encryption_interop;
 mod events_interop;
 mod gossip_interop;
 mod http_api;
+mod live_migration;
 mod login;
 mod metrics;
 mod migration;

@@ -22,6 +22,7 @@ mod mesh_access;
 mod mesh_cost;
 mod mesh_paths;
 mod mesh_services;
+mod migration;
 mod refusals;
 mod resources;
 mod sidecar;
@@ -71,9 +72,12 @@ const CASES: &[Case] = &[
     ("an_uninstalled_operator_holds_nobody_up", install::uninstalled),
 ];
 
-/// Tests that only measure, and run only on request: `cargo xtask compare`.
-const MEASUREMENTS: &[Case] =
-    &[("the_real_consul_on_the_same_kubernetes", compare::measure), ("the_mesh_beside_envoy", mesh_cost::measure)];
+/// Tests that measure or need the real Consul, and run only on request: `cargo xtask compare`.
+const MEASUREMENTS: &[Case] = &[
+    ("the_real_consul_on_the_same_kubernetes", compare::measure),
+    ("the_mesh_beside_envoy", mesh_cost::measure),
+    ("a_running_consul_is_moved", migration::from_a_stateful_set),
+];
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

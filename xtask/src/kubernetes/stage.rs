@@ -33,6 +33,9 @@ const COMPARED: &[&str] = &[
 const MESH: &[&str] =
     &["helm_install_with_its_cluster_works_the_first_time", "the_example_cluster_gets_ready", "the_mesh_beside_envoy"];
 
+/// Migration from Consul, and the test that installs the operator.
+const MIGRATION: &[&str] = &["helm_install_with_its_cluster_works_the_first_time", "a_running_consul_is_moved"];
+
 /// Environment variable that selects tests: parts of their names, separated by commas.
 const SELECTION: &str = "KUBERNETES_TEST";
 
@@ -46,19 +49,20 @@ pub fn run(log: &Log) -> Result<()> {
 /// Runs `cargo xtask compare`: the same server failures with Concord and with the real Consul, or with `mesh` the costs of the node
 /// proxies and of Envoy.
 pub fn compare(arguments: &[String]) -> Result<()> {
-    let is_mesh = match arguments {
-        [] => false,
-        [only] if only == "mesh" => true,
-        _ => bail!("usage: cargo xtask compare [mesh]"),
+    let cases = match arguments {
+        [] => COMPARED,
+        [only] if only == "mesh" => MESH,
+        [only] if only == "migration" => MIGRATION,
+        _ => bail!("usage: cargo xtask compare [mesh|migration]"),
     };
     let outcome = stage::run("compare", |log| {
-        if is_mesh {
+        if cases == MESH {
             let image = image::build_for_measurements(log)?;
             return on_new_cluster(|cluster| test(cluster, log, &image, MESH));
         }
         on_new_cluster(|cluster| {
             cluster.load_image(&oracle_image()?)?;
-            test(cluster, log, &image::build_for_tests(log)?, COMPARED)
+            test(cluster, log, &image::build_for_tests(log)?, cases)
         })
     })?;
     if outcome.is_ok { Ok(()) } else { bail!("the comparison failed") }

@@ -11,8 +11,7 @@ mod write;
 use serde::{Deserialize, Serialize};
 
 pub use read::{Opened, read, read_entry, read_meta};
-pub use write::write;
-pub use write::{end, put as add_file};
+pub use write::{end, put as add_file, write, write_for_consul};
 
 const META: &str = "meta.json";
 const STATE: &str = "state.bin";

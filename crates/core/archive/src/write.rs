@@ -10,6 +10,7 @@ use model::digest::sha256;
 use model::hex;
 use ring::digest::{Context, SHA256};
 
+use super::read::Opened;
 use super::tar::{BLOCK, Entry};
 use super::{META, Meta, STATE, SUMS, Servers, SnapshotInfo};
 
@@ -21,10 +22,33 @@ const LEVEL: Compression = Compression::new(2);
 /// # Errors
 /// If writing to the output fails.
 pub fn write(output: impl Write, info: &SnapshotInfo, state: &state::Snapshot) -> io::Result<Meta> {
+    write_with(output, info, state.index(), |mut out| state.write_to(&mut out))
+}
+
+/// Writes an archive that Consul can restore.
+///
+/// # Errors
+/// If writing to the output fails.
+pub fn write_for_consul(output: impl Write, opened: &Opened) -> io::Result<()> {
+    let mut bytes = Vec::new();
+    opened.state.write_for_consul(&mut bytes)?;
+    let Meta { id, term, configuration, configuration_index, .. } = opened.meta.clone();
+    let now_ms = id.rsplit('-').next().and_then(|text| text.parse().ok()).unwrap_or_default();
+    let info = SnapshotInfo { term, servers: configuration.servers, configuration_index, now_ms };
+    write_with(output, &info, opened.state.index(), |out| out.write_all(&bytes).map(|()| bytes.len() as u64)).map(drop)
+}
+
+/// Writes an archive. `write_state` runs twice, and returns the size of the state.
+fn write_with(
+    output: impl Write,
+    info: &SnapshotInfo,
+    index: u64,
+    write_state: impl Fn(&mut dyn Write) -> io::Result<u64>,
+) -> io::Result<Meta> {
     let mut sum = BufWriter::with_capacity(64 * 1024, Sum(Context::new(&SHA256)));
-    let size = state.write_to(&mut sum)?;
+    let size = write_state(&mut sum)?;
     let sum = hex(sum.into_inner().map_err(io::IntoInnerError::into_error)?.0.finish());
-    let meta = meta(info, state.index(), size)?;
+    let meta = meta(info, index, size)?;
     let meta_text = serde_json::to_vec(&meta)?;
     let meta_sum = hex(sha256(&meta_text));
     let sums = format!("{meta_sum}  {META}\n{sum}  {STATE}\n");
@@ -34,7 +58,7 @@ pub fn write(output: impl Write, info: &SnapshotInfo, state: &state::Snapshot) -
     put(&mut out, META, &meta_text, now)?;
     let entry = Entry { name: STATE.to_owned(), size };
     out.write_all(&entry.header(now)?)?;
-    if state.write_to(&mut out)? != size {
+    if write_state(&mut out)? != size {
         return Err(io::Error::other("the state came out differently the second time"));
     }
     pad(&mut out, &entry)?;

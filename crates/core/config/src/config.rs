@@ -22,6 +22,8 @@ pub struct Config {
     pub primary_datacenter: String,
     /// Keys that are copied from another datacenter.
     pub kv_replication: KvReplication,
+    /// Consul cluster that this server follows until the switch.
+    pub migration: Option<crate::MigrationSource>,
     /// Name of this node. Defaults to the host name.
     pub node_name: String,
     /// Identity of this node, lower case UUID; `None` means the one kept in the data directory, or a new one.

@@ -91,6 +91,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
             .or_else(|| reader.some_text("acl_datacenter"))
             .map_or(datacenter.clone(), |dc| dc.to_ascii_lowercase()),
         kv_replication: kv_replication(reader, &datacenter),
+        migration: crate::migration::migration(reader, &datacenter),
         datacenter,
         node_name: reader.some_text("node_name").unwrap_or_else(|| host.name.clone()).trim().to_owned(),
         node_id: reader.some_text("node_id").map(|id| id.to_ascii_lowercase()),

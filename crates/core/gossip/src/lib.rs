@@ -23,7 +23,7 @@ pub mod wire;
 pub use crate::coordinate::Coordinate;
 pub use crate::core::{
     Admission, CommandError, CoreConfig, Encryption, GossipCore, KeyChange, Output, QueryId, QueryRequest,
-    QueryResponses, StreamId,
+    QueryResponses, StreamId, is_concord,
 };
 pub use keyring::{FrameVerifier, KeyError, Keyring};
 pub use member::{Member, PoolEvent, Status};

@@ -28,6 +28,7 @@ mod mesh_ca;
 pub mod mesh_pod;
 mod mesh_traffic;
 mod meta;
+mod migration;
 mod node;
 mod opaque;
 mod operator;
@@ -87,6 +88,7 @@ pub use member::{AgentMember, MemberStatus};
 pub use mesh_ca::{CaProvider, CaRoot, MeshCa};
 pub use mesh_traffic::{Calls, MeshTraffic};
 pub use meta::{InvalidMeta, META_VALUE_MAX, validate_meta};
+pub use migration::{MigrationPhase, MigrationStatus};
 pub use node::Node;
 pub use operator::{RaftConfiguration, RaftServer};
 pub use peering::{

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::acl_command::AclCommand;
 use crate::level::Level;
 use crate::limits::NESTING_MAX;
+use crate::migration_step::MigrationStep;
 use crate::restore::{RestoreChange, RestoreStep};
 
 /// Initial buffer size, in bytes. It is sufficient for most commands and avoids repeated allocations.
@@ -52,6 +53,7 @@ const IMPORT_SERVICES: u8 = 72;
 
 const CHECKPOINT: u8 = 80;
 const PUT_DATA_ID: u8 = 81;
+const MIGRATION: u8 = 82;
 
 /// Change of the replicated state.
 #[derive(Clone, Debug, PartialEq)]
@@ -132,6 +134,8 @@ pub enum Command {
     Checkpoint(Level),
     /// Record the identity of the data of this datacenter, or of one from which it replicates.
     PutDataId(PutDataId),
+    /// Execute a step of a migration from Consul.
+    Migration(MigrationStep),
 }
 
 /// Reason why this server cannot apply a command.
@@ -311,6 +315,11 @@ struct PreparedQueryDeletionBody {
     id: String,
 }
 
+#[derive(Serialize, Deserialize)]
+struct MigrationBody {
+    step: MigrationStep,
+}
+
 #[derive(Serialize)]
 struct EmptyBody {}
 
@@ -348,6 +357,7 @@ impl Command {
             | Self::DeletePeering(_)
             | Self::ImportServices(_) => Level::FIRST,
             Self::PutDataId(_) => Level::CHECKPOINTS,
+            Self::Migration(_) => Level::MIGRATION,
             Self::Checkpoint(level) => *level,
         }
     }
@@ -392,6 +402,7 @@ impl Command {
             Self::DeletePeering(body) => encode(DELETE_PEERING, body),
             Self::ImportServices(body) => encode(IMPORT_SERVICES, body),
             Self::PutDataId(body) => encode(PUT_DATA_ID, body),
+            Self::Migration(step) => encode(MIGRATION, &MigrationBody { step: *step }),
             Self::Checkpoint(_) => encode(CHECKPOINT, &EmptyBody {}),
         };
         bytes[0] = self.level().0;
@@ -402,7 +413,8 @@ impl Command {
     #[must_use]
     pub fn takes_long(bytes: &[u8]) -> bool {
         let is_finish = |bytes| matches!(Self::decode(bytes), Ok(Self::Restore(it)) if it.step == RestoreStep::Finish);
-        bytes.get(1) == Some(&RESTORE) && bytes.len() < RESTORE_FINISH_BYTES_MAX && is_finish(bytes)
+        bytes.get(1) == Some(&MIGRATION)
+            || bytes.get(1) == Some(&RESTORE) && bytes.len() < RESTORE_FINISH_BYTES_MAX && is_finish(bytes)
     }
 
     /// Returns Consul's name for the change in an encoded command, for metrics.
@@ -422,7 +434,7 @@ impl Command {
             PUT_MESH_CA => "ca",
             ASSIGN_VIRTUAL_IPS => "virtual-ip",
             AUTOPILOT => "autopilot",
-            RESTORE => "restore",
+            RESTORE | MIGRATION => "restore",
             PUT_PEERING | DELETE_PEERING | IMPORT_SERVICES => "peering",
             kind if AclCommand::is_kind(kind) => "acl",
             _ => "other",
@@ -469,6 +481,7 @@ impl Command {
             DELETE_PEERING => decode(body).map(Self::DeletePeering),
             IMPORT_SERVICES => decode(body).map(Self::ImportServices),
             PUT_DATA_ID => decode(body).map(Self::PutDataId),
+            MIGRATION => decode(body).map(|body: MigrationBody| Self::Migration(body.step)),
             CHECKPOINT => Ok(Self::Checkpoint(Level(version))),
             _ if kind & IGNORABLE != 0 => return Err(CommandError::Ignorable(kind)),
             _ => return Err(CommandError::UnknownType(kind)),

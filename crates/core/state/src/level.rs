@@ -8,6 +8,7 @@
 //! | 1 | the commands of the programs before version 0.1 |
 //! | 2 | [`crate::Command::Checkpoint`], [`crate::Command::PutDataId`]; all servers check the [`crate::Authorization`] of a command |
 //! | 3 | [`model::MeshCa::vault_cert`] |
+//! | 4 | [`crate::Command::Migration`] |
 
 use std::fmt;
 
@@ -36,8 +37,10 @@ impl Level {
     pub const CHECKPOINTS: Self = Self(2);
     /// Level from which Vault can be the certificate authority of the mesh.
     pub const VAULT_CA: Self = Self(3);
+    /// Level from which a cluster can follow a running Consul.
+    pub const MIGRATION: Self = Self(4);
     /// Highest level of this program.
-    pub const SUPPORTED: Self = Self::VAULT_CA;
+    pub const SUPPORTED: Self = Self::MIGRATION;
 
     /// Returns the level of an encoded command.
     #[must_use]

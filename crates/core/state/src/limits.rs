@@ -26,3 +26,7 @@ pub const TXN_REPEATED_BYTES_MAX: usize = 1 << 20;
 
 /// Size of a result of a transaction besides its contents, in bytes.
 pub const TXN_RESULT_BYTES: usize = 128;
+
+/// Distance between Consul's index and the first one after the switch of a migration. Consul's servers continue for a
+/// while, and a watcher that moves later must not see a lower index.
+pub const SWITCH_INDEX_MARGIN: u64 = 1_000_000;

@@ -74,6 +74,7 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
         autopilot,
         data_ids,
         restored,
+        migration: _, // No command of these tests begins one; `migration` has its own.
         staged,
         nodes,
         node_ids,

@@ -30,36 +30,37 @@ const FORMAT: u8 = 1;
 const IGNORABLE: u8 = 0x80;
 
 const END: u8 = 0;
-const NODE: u8 = 1;
-const SERVICE: u8 = 2;
-const CHECK: u8 = 3;
-const KV: u8 = 4;
-const TOMBSTONE: u8 = 5;
-const INDEX: u8 = 6;
-const SESSION: u8 = 10;
-const HELD_LOCK: u8 = 11;
+pub(crate) const NODE: u8 = 1;
+pub(crate) const SERVICE: u8 = 2;
+pub(crate) const CHECK: u8 = 3;
+pub(crate) const KV: u8 = 4;
+pub(crate) const TOMBSTONE: u8 = 5;
+pub(crate) const INDEX: u8 = 6;
+pub(crate) const SESSION: u8 = 10;
+pub(crate) const HELD_LOCK: u8 = 11;
 const LOCK_DELAY: u8 = 12;
-const AUTOPILOT: u8 = 56;
+pub(crate) const AUTOPILOT: u8 = 56;
 const KV_HISTORY: u8 = 60;
 const KEY_HISTORY: u8 = 61;
 const RESTORED: u8 = 63;
 const STAGED: u8 = 64;
 // Same types as those of the ACL commands.
-const ACL_TOKEN: u8 = 36;
-const ACL_POLICY: u8 = 38;
-const ACL_ROLE: u8 = 40;
-const ACL_BINDING_RULE: u8 = 42;
-const ACL_AUTH_METHOD: u8 = 44;
+pub(crate) const ACL_TOKEN: u8 = 36;
+pub(crate) const ACL_POLICY: u8 = 38;
+pub(crate) const ACL_ROLE: u8 = 40;
+pub(crate) const ACL_BINDING_RULE: u8 = 42;
+pub(crate) const ACL_AUTH_METHOD: u8 = 44;
 const ACL_SERVER_SECRET: u8 = 47;
-const CONFIG_ENTRY: u8 = 26;
+pub(crate) const CONFIG_ENTRY: u8 = 26;
 // Written by older versions, which stored intentions separately.
 const INTENTION: u8 = 30;
-const MESH_CA: u8 = 32;
-const VIRTUAL_IPS: u8 = 33;
+pub(crate) const MESH_CA: u8 = 32;
+pub(crate) const VIRTUAL_IPS: u8 = 33;
 const COORDINATE: u8 = 20;
-const PREPARED_QUERY: u8 = 22;
+pub(crate) const PREPARED_QUERY: u8 = 22;
 const PEERING: u8 = 70;
 const IMPORTED_SERVICE: u8 = 72;
+const MIGRATION: u8 = 82;
 // Programs that know no levels can skip these, because level 2 adds no data of users.
 const LEVEL: u8 = IGNORABLE | 80;
 const DATA_IDS: u8 = IGNORABLE | 81;
@@ -71,9 +72,9 @@ pub struct Snapshot {
 }
 
 #[derive(Serialize)]
-struct ServiceRef<'a> {
-    node: &'a NodeName,
-    service: &'a NodeService,
+pub(crate) struct ServiceRef<'a> {
+    pub(crate) node: &'a NodeName,
+    pub(crate) service: &'a NodeService,
 }
 
 #[derive(Deserialize)]
@@ -83,9 +84,9 @@ struct ServiceRecord {
 }
 
 #[derive(Serialize, Deserialize)]
-struct StampRecord {
-    key: Key,
-    index: u64,
+pub(crate) struct StampRecord {
+    pub(crate) key: Key,
+    pub(crate) index: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -103,6 +104,7 @@ impl Snapshot {
     pub(crate) fn for_archive(mut tables: Tables) -> Self {
         tables.restored = Restored::default();
         tables.staged = None;
+        tables.migration = None;
         Self { tables }
     }
 
@@ -124,7 +126,6 @@ impl Snapshot {
     }
 
     /// Returns the tables.
-    #[cfg(test)]
     pub(crate) fn tables(&self) -> &Tables {
         &self.tables
     }
@@ -154,6 +155,20 @@ impl Snapshot {
         self.write_as(Encoding::Binary, output)
     }
 
+    /// Writes the state in the format of Consul, without the [`Self::losses_in_consul`].
+    ///
+    /// # Errors
+    /// Returns an error if the writer fails.
+    pub fn write_for_consul(&self, output: &mut impl Write) -> io::Result<()> {
+        consul::export::write(&self.tables, output)
+    }
+
+    /// Returns descriptions of the data that the format of Consul cannot hold.
+    #[must_use]
+    pub fn losses_in_consul(&self) -> Vec<String> {
+        consul::export::losses(&self.tables)
+    }
+
     /// Writes each record as a line of JSON with its `Type` and `Data`, including secrets.
     ///
     /// # Errors
@@ -173,6 +188,9 @@ impl Snapshot {
         }
         if !self.tables.data_ids.is_empty() {
             out.record(DATA_IDS, &self.tables.data_ids)?;
+        }
+        if let Some(migration) = &self.tables.migration {
+            out.record(MIGRATION, migration)?;
         }
         for node in self.tables.nodes.iter() {
             out.record(NODE, node)?;
@@ -400,6 +418,7 @@ fn name(kind: u8) -> Option<&'static str> {
         KV_HISTORY => "Limits of the history of keys",
         KEY_HISTORY => "History of a key",
         RESTORED => "Restored",
+        MIGRATION => "Migration",
         SESSION => "Session",
         HELD_LOCK => "Held lock",
         LOCK_DELAY => "Lock delay",
@@ -422,7 +441,7 @@ fn name(kind: u8) -> Option<&'static str> {
     })
 }
 
-fn read_record(draft: &mut Draft, kind: u8, number: u64, body: &[u8]) -> Result<(), SnapshotError> {
+pub(crate) fn read_record(draft: &mut Draft, kind: u8, number: u64, body: &[u8]) -> Result<(), SnapshotError> {
     let malformed = |source| SnapshotError::Malformed { number, source };
     match kind {
         NODE => draft.insert_node(Arc::new(decode::<Node>(body).map_err(malformed)?)),
@@ -450,6 +469,7 @@ fn read_record(draft: &mut Draft, kind: u8, number: u64, body: &[u8]) -> Result<
         KV_HISTORY => draft.tables.history = decode(body).map_err(malformed)?,
         KEY_HISTORY => draft.insert_history(decode::<KeyHistory>(body).map_err(malformed)?),
         RESTORED => draft.tables.restored = decode(body).map_err(malformed)?,
+        MIGRATION => draft.tables.migration = Some(decode(body).map_err(malformed)?),
         STAGED => {
             let StagedRecord { id, bytes } = decode(body).map_err(malformed)?;
             let staged = draft.tables.staged.get_or_insert_with(|| Arc::new(Staged { id, chunks: Vec::new() }));

@@ -210,6 +210,7 @@ impl WriteSet {
             | Command::KvHistory(_)
             | Command::Checkpoint(_)
             | Command::PutDataId(_)
+            | Command::Migration(_)
             | Command::ImportServices(_) => {}
         }
         set

@@ -35,7 +35,8 @@ pub(crate) async fn show(cluster: &Cluster) -> Result<String> {
     let denied = traffic.calls.iter().filter(|(_, calls)| calls.denied > 0);
     for (_, destination) in denied.map(|(pair, _)| pair) {
         if !intentions.contains_key(destination) {
-            let path = format!("/v1/connect/intentions/match?by=destination&name={destination}");
+            let name: String = destination.bytes().map(|byte| format!("%{byte:02X}")).collect();
+            let path = format!("/v1/connect/intentions/match?by=destination&name={name}");
             let mut found: Intentions =
                 serde_json::from_str(&cluster.read(&path).await?).context("invalid response")?;
             intentions.insert(destination.clone(), found.remove(destination).unwrap_or_default());

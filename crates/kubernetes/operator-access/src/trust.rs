@@ -88,6 +88,7 @@ impl Trust {
             log_json: _,
             log_level: _,
             metrics: _,
+            migration: _,
             paused: _,
             recovery: _,
             server: _,

@@ -21,6 +21,7 @@ pub mod kv;
 pub mod lifecycle;
 pub mod login;
 pub mod mesh;
+pub mod migration;
 pub mod names;
 pub mod operation;
 pub mod pod_template;
@@ -51,6 +52,7 @@ pub use kv::ConsulKV;
 pub use lifecycle::{DeletionPolicy, Disruption, Metrics, Monitor, Recovery, Replace, Strategy, Update};
 pub use login::{ConsulACLAuthMethod, ConsulACLBindingRule};
 pub use mesh::{Cni, Delegation, Mesh, MeshService, Plaintext, pod_names};
+pub use migration::{Migration, MigrationProgress};
 pub use operation::ConsulOperation;
 pub use pod_template::PodTemplate;
 pub use resources::{Amount, Quantity, Resources, Toleration};
@@ -130,6 +132,9 @@ pub struct ConsulClusterSpec {
     pub join: Vec<String>,
     /// Connection with other datacenters.
     pub federation: Federation,
+    /// Running Consul whose data this new cluster takes over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub migration: Option<Migration>,
     /// Servers.
     pub server: Server,
     /// Client agents, one per node.
@@ -246,6 +251,7 @@ impl Default for ConsulClusterSpec {
             deletion_policy: DeletionPolicy::default(),
             inherited_metadata: InheritedMetadata::default(),
             join: Vec::new(),
+            migration: None,
             federation: Federation::default(),
             server: Server::default(),
             client: ClientAgent::default(),

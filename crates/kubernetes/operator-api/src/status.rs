@@ -59,6 +59,9 @@ pub struct ConsulClusterStatus {
     /// Service mesh, if it is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mesh: Option<MeshStatus>,
+    /// Migration from Consul, while `spec.migration` is set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub migration: Option<crate::MigrationProgress>,
     /// ConfigMap with the block for CoreDNS, if you have to add it manually.
     #[serde(rename = "coreDNSSnippet", skip_serializing_if = "Option::is_none")]
     pub core_dns_snippet: Option<String>,

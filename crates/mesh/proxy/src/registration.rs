@@ -182,8 +182,7 @@ impl SelfRegistration {
 
     /// Removes the registration.
     pub async fn end(&self) {
-        let path = format!("/v1/agent/service/deregister/{}", self.id);
-        if let Err(error) = self.client.send(Method::Put, &path, "").await {
+        if let Err(error) = self.client.deregister_service(&self.id).await {
             tracing::warn!(target: "agent::proxy", %error, "cannot remove the registration of this proxy");
         }
     }

@@ -38,6 +38,7 @@ mod maint;
 mod members;
 mod membership;
 mod mesh;
+mod migrate;
 mod monitor;
 mod operator;
 pub mod output;
@@ -149,6 +150,13 @@ pub static COMMANDS: &[Command] = &[
     membership::FORCE_LEAVE,
     membership::JOIN,
     membership::LEAVE,
+    migrate::COMMAND,
+    migrate::ABORT,
+    migrate::EXPORT,
+    migrate::FOLLOW,
+    migrate::PLAN,
+    migrate::STATUS,
+    migrate::SWITCH,
     monitor::COMMAND,
     operator::COMMAND,
     operator::autopilot::COMMAND,

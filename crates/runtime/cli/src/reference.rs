@@ -1,6 +1,6 @@
 //! Command reference, generated from the table of commands.
 
-use super::command::{Command, Run};
+use super::command::{Command, Run, Shared};
 
 const HEAD: &str = "<!-- Generated from the table of commands. Do not edit; run `UPDATE=1 cargo test -p cli --test \
 reference`. -->
@@ -38,7 +38,27 @@ Flags take precedence over variables.
 pub fn page(all: &[Command]) -> String {
     let mut commands: Vec<&Command> = all.iter().filter(|command| !matches!(command.run, Run::Group)).collect();
     commands.sort_by_key(|command| command.name);
-    let row =
-        |command: &&Command| format!("| `consul {}` | {} |\n", command.name, command.synopsis.trim_end_matches('.'));
-    HEAD.to_owned() + &commands.iter().map(row).collect::<String>()
+    let row = |command: &&Command| {
+        let (name, synopsis) = (command.name, command.synopsis.trim_end_matches('.'));
+        format!("| [`consul {name}`](#consul-{}) | {synopsis} |\n", name.replace(' ', "-"))
+    };
+    let sections = commands.iter().map(|command| section(command));
+    std::iter::once(HEAD.to_owned()).chain(commands.iter().map(row)).chain(sections).collect()
+}
+
+/// Returns the description of a command with its own flags.
+fn section(command: &Command) -> String {
+    let escaped = |text: &str| text.replace('<', "&lt;").replace('|', "\\|");
+    let usage = format!("consul {} {}", command.name, command.usage);
+    let mut text = format!("\n## consul {}\n\n`{}`\n\n{}\n", command.name, usage.trim_end(), escaped(command.about));
+    text.push_str(match command.shared {
+        Shared::None | Shared::Http => "",
+        Shared::Agent => "\n[Configuration](configuration.md) lists its flags.\n",
+        Shared::HttpAndServer => "\nIt also takes `-datacenter` and `-stale`.\n",
+    });
+    if !command.flags.is_empty() {
+        text.push_str("\n| flag | description |\n|---|---|\n");
+        text.extend(command.flags.iter().map(|flag| format!("| `-{}` | {} |\n", flag.name, escaped(flag.help))));
+    }
+    text
 }

@@ -23,6 +23,7 @@ use super::accept::preferred;
 use super::budgets::{Allowance, require_authentication};
 use super::decode::{DecodeError, Struct, decode, is_default_tenancy};
 use super::limits::{BODY_BYTES_MAX, BODY_PAUSE_MAX};
+use super::migration::Forwarding;
 use super::query::Query;
 use super::reply::{Answer, Failure, Reply};
 
@@ -47,6 +48,8 @@ pub struct Call<'a> {
     /// Request body, until it is taken. The mutex is never contended; it only allows sharing a `Call` across await
     /// points.
     pub body: Mutex<Body>,
+    /// State for forwarding the request to Consul during a migration.
+    pub forwarding: Forwarding,
 }
 
 impl Call<'_> {
@@ -118,6 +121,7 @@ impl Call<'_> {
             filter: self.query.text("filter").to_owned(),
             form: Form::Json,
             page: Page::default(),
+            needs_source: false,
         })
     }
 
@@ -215,9 +219,10 @@ impl Call<'_> {
     }
 
     /// Sends a request to the servers of a datacenter; empty for the agent's own.
-    pub async fn send_to(&self, datacenter: &str, action: Action) -> Result<Response, Failure> {
+    pub async fn send_to(&self, datacenter: &str, mut action: Action) -> Result<Response, Failure> {
+        self.mark_for_source(&mut action);
         let request = Request { datacenter: datacenter.to_owned(), token: self.token(), action };
-        Ok(self.state.backend.call(request).await?)
+        Ok(self.state.backend.call(request).await.inspect_err(|error| self.forwarding.observe(error))?)
     }
 
     /// Restricts a catalog or health query to services imported from the cluster peer in `?peer`, if specified.
@@ -345,7 +350,8 @@ impl Call<'_> {
                 break;
             }
         }
-        Ok(whole.into_bytes())
+        self.forwarding.body = whole.into_bytes();
+        Ok(self.forwarding.body.clone())
     }
 }
 
@@ -435,6 +441,7 @@ pub fn unexpected(response: &Response) -> Failure {
         Response::Usage(..) => "usage",
         Response::DatacenterCoordinates(_) => "coordinates",
         Response::Replication(_) => "replication",
+        Response::Migration(_) => "a migration",
         Response::Peer(_) => "a message of a peer",
     };
     Failure::internal(format!("unexpected type of response from the server: {kind}"))

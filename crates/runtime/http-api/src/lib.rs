@@ -32,6 +32,7 @@ pub mod limits;
 mod listener;
 mod mesh;
 mod metrics_proxy;
+mod migration;
 mod operator;
 pub mod path;
 mod peering;

@@ -24,6 +24,11 @@ pub struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
+    /// Returns all names with their values.
+    pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.pairs.iter().map(|(name, value)| (&**name, &**value))
+    }
+
     /// Parses the text after the `?`.
     pub fn parse(raw: &'a str) -> Result<Self, BadQuery> {
         let mut pairs = Vec::new();

@@ -96,6 +96,12 @@ impl Reply {
         Self { status: StatusCode::OK, content: Content::None, body: Payload::Stream(body), headers }
     }
 
+    /// Returns a body whose content type, if any, is set as a header.
+    #[must_use]
+    pub fn untyped(status: StatusCode, body: Bytes) -> Self {
+        Self { status, content: Content::None, body: Payload::Whole(body), headers: Vec::new() }
+    }
+
     /// Returns a response without a body.
     #[must_use]
     pub fn empty(status: StatusCode) -> Self {

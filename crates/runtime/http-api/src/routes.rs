@@ -7,14 +7,15 @@ use futures::future::BoxFuture;
 use http::Method;
 use serf::keyring::KeyOperation;
 use server::request::MeshQuery;
+use server::request::migration::MigrationRequest;
 
 use super::acl::AclObject::{AuthMethod, BindingRule, Policy, Role, Token};
 use super::authorize::Access;
 use super::extract::Call;
 use super::reply::Answer;
 use super::{
-    acl, agent, autopilot, catalog, coordinate, event, health, internal, keyring, kv, mesh, metrics_proxy, operator,
-    peering, prepared_query, profile, session, snapshot, status, txn,
+    acl, agent, autopilot, catalog, coordinate, event, health, internal, keyring, kv, mesh, metrics_proxy, migration,
+    operator, peering, prepared_query, profile, session, snapshot, status, txn,
 };
 
 /// Handler of a request.
@@ -212,6 +213,10 @@ pub static FAMILIES: &[(&str, &[Route])] = routes! {
         "/v1/operator/usage" => { GET Servers => autopilot::usage }
         "/v1/operator/replication" => { GET Servers => operator::replication }
         "/v1/operator/replication/accept" => { POST Servers => operator::accept_source }
+        "/v1/operator/migration" => { GET Servers => migration::control(MigrationRequest::Status) }
+        "/v1/operator/migration/follow" => { POST Servers => migration::control(MigrationRequest::Follow) }
+        "/v1/operator/migration/switch" => { POST Servers => migration::switch }
+        "/v1/operator/migration/abort" => { POST Servers => migration::control(MigrationRequest::Abort) }
         "/v1/operator/raft/transfer-leader" => { POST Servers => operator::transfer_leader }
     }
     "snapshot" => {

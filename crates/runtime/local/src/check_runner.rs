@@ -4,13 +4,13 @@
 //! are passed to [`LocalAgent`], which owns the runner.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use client::tls::TlsSettings;
 use model::{CheckId, Status, Token};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::alias_check::Alias;
@@ -18,6 +18,7 @@ use crate::checks::flapping::FlapDamper;
 use crate::checks::thresholds::Thresholds;
 use crate::checks::ttl::Ttl;
 use crate::checks::{CheckContext, Outcome};
+use crate::limits::{FIRST_RESULTS_WAIT, FIRST_RUN_SPACING};
 use crate::{Action, CheckSpec, LocalAgent, Probe, ServerCall, Timing};
 
 /// Set of running checks.
@@ -32,6 +33,10 @@ pub struct Runner {
     /// Half-life of the penalty for flapping checks; zero disables damping.
     flap_half_life: Duration,
     generation: AtomicU64,
+    /// Has one receiver for each check of a previous run that has no result yet.
+    restored: watch::Sender<()>,
+    /// True while the checks of a previous run are started.
+    is_restoring: AtomicBool,
 }
 
 enum RunningCheck {
@@ -57,6 +62,8 @@ impl Runner {
             send_request,
             flap_half_life,
             generation: AtomicU64::new(0),
+            restored: watch::Sender::new(()),
+            is_restoring: AtomicBool::new(false),
         }
     }
 
@@ -87,9 +94,14 @@ impl Runner {
         let (local, context, id) = (self.local.clone(), Arc::clone(&self.context), id.clone());
         let flap_half_life = self.flap_half_life;
         let may_be_exposed = matches!(action, Action::Http(_) | Action::Grpc(_));
+        let mut awaited = self.is_restoring.load(Ordering::Relaxed).then(|| self.restored.subscribe());
+        // Spread the first runs, so that an agent does not run all its checks at once.
+        let delay = match awaited {
+            Some(_) => (FIRST_RUN_SPACING * self.restored.receiver_count() as u32).min(timing.interval),
+            None => timing.interval.mul_f64(rand::random()),
+        };
         let task = async move {
-            // Spread the first runs, so that a restarted agent does not run all its checks at once.
-            tokio::time::sleep(timing.interval.mul_f64(rand::random())).await;
+            tokio::time::sleep(delay).await;
             let mut thresholds = Thresholds::new(timing.thresholds);
             let mut damper = FlapDamper::new(flap_half_life, Instant::now());
             loop {
@@ -106,6 +118,11 @@ impl Runner {
                     local.report(&id, generation, &Outcome { status: held, output });
                 }
                 drop(local);
+                // The later runs are spread over the interval.
+                if awaited.take().is_some() {
+                    tokio::time::sleep(timing.interval.mul_f64(rand::random())).await;
+                    continue;
+                }
                 tokio::time::sleep(timing.interval).await;
             }
         };
@@ -125,6 +142,18 @@ impl Runner {
             _ => tokio::spawn(alias.follow_local(local, report)),
         };
         RunningCheck::Task(generation, AbortOnDropHandle::new(task))
+    }
+
+    /// Sets whether the checks that start from now on are those of a previous run of the agent.
+    pub fn set_restoring(&self, is_restoring: bool) {
+        self.is_restoring.store(is_restoring, Ordering::Relaxed);
+    }
+
+    /// Waits briefly until the checks of a previous run have a result. They are critical until then, which would take
+    /// their services out of DNS and end their sessions if it reached the catalog.
+    pub async fn first_results(&self) {
+        // A check that takes longer stays critical.
+        let _ = tokio::time::timeout(FIRST_RESULTS_WAIT, self.restored.closed()).await;
     }
 
     /// Returns whether a task of this generation still runs the check.

@@ -56,3 +56,9 @@ pub const REGISTRATION_BYTES_PER_WRITE_MAX: usize = 256 << 10;
 
 /// Maximum SRV weight.
 pub const WEIGHT_MAX: i64 = 65_535;
+
+/// Time between the first runs of two checks after a restart.
+pub const FIRST_RUN_SPACING: Duration = Duration::from_millis(5);
+
+/// Longest time for which the first synchronization after a restart waits for the results of checks.
+pub const FIRST_RESULTS_WAIT: Duration = Duration::from_secs(3);

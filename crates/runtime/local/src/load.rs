@@ -60,8 +60,10 @@ impl LocalAgent {
         let stored = store.as_ref().map(Store::load).transpose()?.unwrap_or_default();
         let registry = restore(stored, SystemTime::now(), Instant::now());
         let local = Arc::new_cyclic(|this| Self::new(settings, store, registry, send_request, this.clone()));
+        local.runner.set_restoring(data_dir.is_some());
         local.start_restored();
         local.define(services, checks).await?;
+        local.runner.set_restoring(false);
         Ok(local)
     }
 

@@ -26,6 +26,7 @@ pub fn run(local: Arc<LocalAgent>, call: ServerCall, cluster_size: ClusterSize) 
     Box::pin(async move {
         let mut changes = local.watch();
         local.mark_synced(0);
+        local.runner.first_results().await;
         let mut rng = SmallRng::from_os_rng();
         let mut failures: u32 = 0;
         let mut next_full = Instant::now();

@@ -175,12 +175,16 @@ fn dead_member(
         return None;
     }
     let failed_for = |member: &Member| {
-        let server = match servers.get(&member.id) {
-            Some(server) => Some(server).filter(|server| server.status == MemberStatus::Failed),
+        let time = match servers.get(&member.id) {
+            Some(server) => (server.status == MemberStatus::Failed).then(|| now.duration_since(server.since))?,
             // Gossip knows one member per name, so it never reports the failure of a server that another one replaced.
-            None => servers.values().find(|other| other.status == MemberStatus::Alive && *other.name == *member.name),
-        }?;
-        (member.id != *own).then(|| now.duration_since(server.since))
+            // Such a server is not restarting either.
+            None => {
+                let is_successor = |it: &&&KnownServer| it.status == MemberStatus::Alive && *it.name == *member.name;
+                now.duration_since(servers.values().find(is_successor)?.since).max(rules.dead_after)
+            }
+        };
+        (member.id != *own).then_some(time)
     };
     let dead: Vec<(&Member, Duration)> = members
         .iter()
@@ -411,6 +415,13 @@ mod tests {
         let members = [voter("a"), voter("b"), voter("c"), voter("d")];
         let servers = [("a", Alive, 99), ("b", Failed, 30), ("c", Alive, 99), ("d", Alive, 60)];
         assert_eq!(step(&members, &servers), Some(Step::Remove("b".into())));
+    }
+
+    #[test]
+    fn the_old_id_of_a_wiped_server_is_removed_as_soon_as_the_new_one_votes() {
+        let old = Member { name: "d".to_owned(), ..voter("b") };
+        let servers = [("a", Alive, 99), ("c", Alive, 99), ("d", Alive, 11)];
+        assert_eq!(step(&[voter("a"), old, voter("c"), voter("d")], &servers), Some(Step::Remove("b".into())));
     }
 
     #[test]

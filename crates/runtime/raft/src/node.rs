@@ -333,7 +333,7 @@ impl RaftNode {
         let mut write = std::pin::pin!(self.raft.client_write(Command(command)));
         let written = loop {
             match timeout_at(give_up.min(Instant::now() + FULL_DISK_INTERVAL), &mut write).await {
-                Err(_) if self.is_disk_full() && is_alone() => {
+                Err(_) if self.is_disk_full() => {
                     let text = format!("{}. This write may be applied when there is room", self.disk_is_full());
                     return Err(ProposeError::Failed(RequestError::new(ErrorKind::Unknown, text)));
                 }

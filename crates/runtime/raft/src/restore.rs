@@ -74,6 +74,20 @@ impl RaftNode {
         done
     }
 
+    /// Sends data through the log in chunks, followed by the command that uses it. `last` gets the ID of the chunks.
+    ///
+    /// # Errors
+    /// Returns the cause of the failure. The next call replaces chunks that remain.
+    pub async fn propose_large(&self, data: Bytes, last: impl FnOnce(u64) -> Command) -> Result<Outcome, RequestError> {
+        self.check_space(data.len() as u64)?;
+        let id = rand::random();
+        self.take_step(id, RestoreStep::Begin).await?;
+        for (number, chunk) in (0..).zip(data.chunks(CHUNK_BYTES)) {
+            self.take_step(id, RestoreStep::Chunk { number, bytes: data.slice_ref(chunk) }).await?;
+        }
+        self.propose_within(last(id).encode().into(), FINISH_TIMEOUT).await.map_err(unchanged)
+    }
+
     async fn bring_in(&self, id: u64, state: state::Snapshot) -> Result<(), RequestError> {
         self.take_step(id, RestoreStep::Begin).await?;
         let (sender, mut chunks) = mpsc::channel(CHUNKS_WAITING);
@@ -102,6 +116,7 @@ impl RaftNode {
         let command = Command::Restore(RestoreChange { id, step }).encode();
         match self.propose_within(command.into(), limit).await {
             Ok(Outcome::Error(text)) => Err(failed(text)),
+            Ok(Outcome::Outdated) => Err(failed("a snapshot cannot be restored during a migration")),
             Ok(_) => Ok(()),
             Err(error) => Err(unchanged(error)),
         }

@@ -192,6 +192,13 @@ impl RaftNode {
         Ok(command)
     }
 
+    /// Returns whether the cluster has a level. The leader does not wait for its next survey to raise it, unless a
+    /// server is known to be too old.
+    pub async fn supports(&self, needed: Level) -> bool {
+        needed <= self.level()
+            || !self.survey.has_first_level.load(Ordering::Relaxed) && self.require_level(needed).await.is_ok()
+    }
+
     /// Checks that the cluster has a level, and raises it if all servers support it.
     pub(crate) async fn require_level(&self, needed: Level) -> Result<(), ProposeError> {
         if needed <= self.level() {

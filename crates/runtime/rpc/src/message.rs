@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize as _, Serialize};
-use server::request::{Action, ErrorKind, Request, RequestError, Response};
+use server::request::migration::MigrationRequest;
+use server::request::{Action, Cluster, ErrorKind, Request, RequestError, Response};
 use telemetry::traces::{self, TraceContext};
 
 use super::limits;
@@ -187,14 +188,20 @@ pub fn decode_response(payload: &[u8]) -> Result<Response, RequestError> {
 /// Returns the timeout for a response. For blocking queries, it includes their duration and a jitter of a sixteenth.
 #[must_use]
 pub fn time_limit(request: &Request) -> Duration {
+    let blocking = |wait_ms| {
+        let wait = match wait_ms {
+            0 => WAIT_DEFAULT,
+            wait => Duration::from_millis(wait).min(WAIT_MAX),
+        };
+        wait + wait / 16 + limits::BLOCKING_CALL_EXTRA
+    };
     match &request.action {
-        Action::Read(options, _) if options.min_index > 0 => {
-            let wait = match options.wait_ms {
-                0 => WAIT_DEFAULT,
-                wait => Duration::from_millis(wait).min(WAIT_MAX),
-            };
-            wait + wait / 16 + limits::BLOCKING_CALL_EXTRA
-        }
+        Action::Read(options, _) if options.min_index > 0 => blocking(options.wait_ms),
+        Action::Cluster(Cluster::Migration(request)) => match &**request {
+            MigrationRequest::Forward(it) if it.min_index > 0 => blocking(it.wait_ms),
+            MigrationRequest::Switch { .. } => WAIT_MAX,
+            _ => limits::CALL_TIMEOUT,
+        },
         _ => limits::CALL_TIMEOUT,
     }
 }
@@ -202,10 +209,11 @@ pub fn time_limit(request: &Request) -> Duration {
 /// Returns whether a request is a read, which can be retried if the response was lost.
 #[must_use]
 pub fn is_read(request: &Request) -> bool {
-    use server::request::Cluster;
     match &request.action {
         Action::Read(..) => true,
         Action::Write(_) => false,
+        // The steps of a migration have the same result if they are repeated.
+        Action::Cluster(Cluster::Migration(it)) => !matches!(&**it, MigrationRequest::Forward(it) if !it.is_read()),
         Action::Cluster(it) => !matches!(
             it,
             Cluster::RemovePeer { .. }

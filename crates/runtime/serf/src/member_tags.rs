@@ -13,7 +13,52 @@ use tokio::time::Instant;
 /// Tag with the port for connections from peered clusters.
 pub const PEERS_TAG: &str = "grpc_tls_port";
 
-/// Returns the tags of this agent in the LAN pool, compatible with Consul's agents.
+/// Tag that replaces `role` on the servers of a migration.
+const ROLE_TAG: &str = "concord_role";
+
+/// Kind of agent in a pool.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AgentKind {
+    /// Server of Concord.
+    Server,
+    /// Client agent of Concord.
+    Client,
+    /// Server of Consul.
+    ConsulServer,
+    /// Client agent of Consul.
+    ConsulClient,
+}
+
+/// Returns the kind of a member; `None` if it is no agent.
+#[must_use]
+pub fn kind(member: &Member) -> Option<AgentKind> {
+    match (role(member), gossip::is_concord(tag(member, "build"))) {
+        ("consul", true) => Some(AgentKind::Server),
+        ("node", true) => Some(AgentKind::Client),
+        ("consul", false) => Some(AgentKind::ConsulServer),
+        ("node", false) => Some(AgentKind::ConsulClient),
+        _ => None,
+    }
+}
+
+fn role(member: &Member) -> &str {
+    member.tags.get(ROLE_TAG).unwrap_or_else(|| tag(member, "role"))
+}
+
+/// Returns the tags of this agent in the LAN pool. A server that follows Consul has the role of a client agent there,
+/// because Consul would add a server to its Raft configuration.
+#[must_use]
+pub fn lan_tags(config: &Config, node_id: &str) -> BTreeMap<String, String> {
+    let mut tags = tags(config, node_id);
+    if config.migration.is_some()
+        && let Some(role) = tags.insert("role".to_owned(), "node".to_owned())
+    {
+        tags.insert(ROLE_TAG.to_owned(), role);
+    }
+    tags
+}
+
+/// Returns the tags of this agent, compatible with Consul's agents.
 #[must_use]
 pub fn tags(config: &Config, node_id: &str) -> BTreeMap<String, String> {
     let mut tags = BTreeMap::new();
@@ -66,7 +111,7 @@ pub fn known_servers(
 ) -> Vec<KnownServer> {
     members
         .iter()
-        .filter(|member| tag(member, "role") == "consul" && tag(member, "dc") == datacenter)
+        .filter(|member| kind(member) == Some(AgentKind::Server) && tag(member, "dc") == datacenter)
         .filter_map(|member| {
             let id = tag(member, "id");
             let port: u16 = tag(member, "port").parse().ok()?;
@@ -108,11 +153,16 @@ pub fn status(status: Status) -> MemberStatus {
 #[must_use]
 pub fn agent_member(member: &Member) -> AgentMember {
     let [protocol_min, protocol_max, protocol_cur, delegate_min, delegate_max, delegate_cur] = member.versions.0;
+    let mut tags: BTreeMap<_, _> =
+        member.tags.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    if let Some(role) = tags.remove(ROLE_TAG) {
+        tags.insert("role".to_owned(), role);
+    }
     AgentMember {
         name: member.name.to_string(),
         addr: member.addr.ip().to_string(),
         port: member.addr.port(),
-        tags: member.tags.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        tags,
         status: status(member.status).number(),
         protocol_min,
         protocol_max,

@@ -13,6 +13,7 @@ pub mod leader;
 pub mod login;
 pub mod membership;
 mod metrics;
+mod migration;
 pub mod peering;
 pub mod peering_requests;
 mod query_failover;

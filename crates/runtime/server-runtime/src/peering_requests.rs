@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use backend::tokens::now;
 use model::{MemberStatus, Peering, PeeringState, hex};
 use raft::node::ProposeError;
-use serf::member_tags::{PEERS_TAG, status, tag};
+use serf::member_tags::{AgentKind, PEERS_TAG, kind, status, tag};
 use server::limits::PEERING_HEARTBEAT;
 use server::peering::{
     self, Admission, Exports, ImportedVersions, Local, PeerCall, PeerMessage, PeerReply, PeeringRequest, TokenRequest,
@@ -128,7 +128,8 @@ impl Server {
     fn peer_addresses(&self) -> Vec<String> {
         let members = self.lan.get().map(|lan| lan.members()).unwrap_or_default();
         let alive = members.iter().filter(|member| status(member.status) == MemberStatus::Alive);
-        let ours = alive.filter(|member| tag(member, "role") == "consul" && tag(member, "dc") == self.datacenter);
+        let ours =
+            alive.filter(|member| kind(member) == Some(AgentKind::Server) && tag(member, "dc") == self.datacenter);
         let address = |port: u16, ip| std::net::SocketAddr::new(ip, port).to_string();
         let mut addresses: Vec<String> =
             ours.filter_map(|member| Some(address(tag(member, PEERS_TAG).parse().ok()?, member.addr.ip()))).collect();

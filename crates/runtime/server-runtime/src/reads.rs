@@ -23,6 +23,7 @@ impl Server {
         let Action::Read(options, query) = &request.action else { return None };
         let is_elsewhere = !self.is_for_us(request) || self.replicator.primary.is_some();
         if is_elsewhere
+            || !self.has_data_for(options)
             || options.min_index > 0
             || blocking::is_expensive(options)
             || matches!(query, Query::ExecuteQuery(_))
@@ -50,7 +51,7 @@ impl Server {
     /// Returns whether the state of this server is too old for a stale read.
     pub(super) fn is_behind(&self, options: &ReadOptions) -> bool {
         let contact = self.raft.last_contact_ms().unwrap_or(u64::MAX);
-        options.max_stale_ms.is_some_and(|max| contact > max) || self.raft.lacks_state()
+        options.max_stale_ms.is_some_and(|max| contact > max) || self.raft.lacks_state() || !self.has_data_for(options)
     }
 
     pub(super) async fn try_read(&self, token: &Token, options: &ReadOptions, query: Query) -> Attempt {

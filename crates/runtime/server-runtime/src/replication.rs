@@ -209,7 +209,8 @@ impl Server {
     /// Records an identity for a datacenter that has none.
     async fn record_first_id(&self, datacenter: &str, id: DataId) -> Result<(), ProposeError> {
         let known = self.raft.reader().load().data_id(datacenter);
-        let is_first = known == DataId::default() && id != known && self.raft.level() >= state::Level::CHECKPOINTS;
+        // While a server is too old to store an identity, data is replicated without one.
+        let is_first = known == DataId::default() && id != known && self.raft.supports(state::Level::CHECKPOINTS).await;
         if is_first { self.replace_id(datacenter, known, id).await } else { Ok(()) }
     }
 

@@ -27,7 +27,7 @@ use server::Shared;
 use server::acl::{self, AclSettings, Caller, Guard, rows, table};
 use server::endpoint::{self, Prepared};
 use server::leader::coordinates::CoordinateBatch;
-use server::request::{Action, Cluster, Consistency, ErrorKind, Request, RequestError, Response, Write};
+use server::request::{Action, Cluster, Consistency, ErrorKind, ReadOptions, Request, RequestError, Response, Write};
 use state::{Outcome, View};
 use telemetry::traces::{Kind, Span};
 use tokio::time::Instant;
@@ -40,6 +40,7 @@ use super::replication::Replicator;
 use crate::auto_config::AutoConfigServer;
 use crate::login::Logins;
 use crate::membership::{AcceptedOffer, Offer, OfferResponse};
+use crate::migration::Migrator;
 use crate::peering_requests::PeerContacts;
 use crate::sessions::SessionClocks;
 
@@ -67,6 +68,7 @@ pub struct Server {
     pub(super) authority: ConnectCa,
     host: Option<AutoConfigServer>,
     pub(super) peer_contacts: PeerContacts,
+    pub(super) migrator: Migrator,
 }
 
 impl RequestHandler for Server {
@@ -152,6 +154,7 @@ impl Server {
             authority,
             host: None,
             peer_contacts: PeerContacts::default(),
+            migrator: Migrator::new(None),
         }
     }
 
@@ -177,6 +180,12 @@ impl Server {
     #[must_use]
     pub fn with_datacenters(self, datacenters: Arc<Datacenters>) -> Self {
         Self { datacenters, ..self }
+    }
+
+    /// Sets the Consul cluster that a new cluster follows.
+    #[must_use]
+    pub fn with_source(self, source: Option<::migration::Source>) -> Self {
+        Self { migrator: Migrator::new(source), ..self }
     }
 
     /// Enables the replication from other datacenters.
@@ -460,7 +469,7 @@ impl Server {
                     Some(checked.map(|()| Response::RaftConfiguration(self.raft.configuration())))
                 }
                 Cluster::Datacenters => Some(Ok(Response::Names(self.datacenters.names()))),
-                Cluster::SaveSnapshot { .. } if self.raft.lacks_state() => None,
+                Cluster::SaveSnapshot { .. } if self.is_behind(&ReadOptions::default()) => None,
                 Cluster::SaveSnapshot { stale: true } => {
                     let checked = self.check_cluster(&request.token, cluster);
                     Some(checked.and_then(|()| self.begin_save(Consistency::Stale)))
@@ -496,6 +505,7 @@ impl Server {
                 | Cluster::SignCertificate { .. }
                 | Cluster::SignIntermediate { .. }
                 | Cluster::Peering(_)
+                | Cluster::Migration(_)
                 | Cluster::Replication { .. }
                 | Cluster::AcceptSource { .. }
                 | Cluster::RenewSession { .. } => None,
@@ -504,6 +514,9 @@ impl Server {
     }
 
     async fn try_as_leader(&self, request: &Request) -> Attempt {
+        if let Some(attempt) = self.try_migrating(request).await {
+            return attempt;
+        }
         match &request.action {
             Action::Read(options, query) => self.try_read(&request.token, options, query.clone()).await,
             Action::Write(write) => self.try_write(&request.token, write).await,
@@ -648,6 +661,7 @@ impl Server {
             | Cluster::Peers
             | Cluster::Datacenters
             | Cluster::DatacenterCoordinates
+            | Cluster::Migration(_)
             | Cluster::FireEvent { .. }
             | Cluster::Keys { .. } => Err(ProposeError::NotLeader),
         }

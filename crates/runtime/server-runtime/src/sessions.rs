@@ -128,11 +128,13 @@ impl SessionClocks {
     }
 
     async fn compare(&self, raft: &RaftNode) {
-        let reap = {
-            let view = raft.reader().load();
-            self.timers.compare(self.now(), &view);
-            self.locks.reap(self.now(), &view)
-        };
+        self.timers.compare(self.now(), &raft.reader().load());
+        self.reap_lock_delays(raft).await;
+    }
+
+    /// Deletes the lock-delays that have expired.
+    pub(crate) async fn reap_lock_delays(&self, raft: &RaftNode) {
+        let reap = self.locks.reap(self.now(), &raft.reader().load());
         let Some(command) = reap else { return };
         if let Err(ProposeError::Failed(error)) = raft.propose(command.encode().into()).await {
             tracing::warn!(target: "agent::leader", %error, "failed to delete expired lock-delays, will retry");

@@ -33,7 +33,7 @@ pub use error::{AddressError, Error, os_error_text};
 pub use keyring::{KeyChange, KeyringPool};
 pub use kv::{Condition, KvPast, PutOptions};
 pub use lock::{Contender, LockError, LockOptions};
-pub use operator::PeerToRemove;
+pub use operator::{MigrationAction, PeerToRemove};
 pub use query::{Answer, QueryOptions};
 pub use session::SessionRequest;
 pub use shared_token::SharedToken;

@@ -1,11 +1,11 @@
 //! `/v1/status` and `/v1/operator/raft`.
 
 use bytes::Bytes;
-use model::{AutopilotConfig, Json, RaftConfiguration, Replication};
+use model::{AutopilotConfig, Json, MigrationStatus, RaftConfiguration, Replication};
 
 use crate::error::Error;
 use crate::query::{QueryOptions, Target};
-use crate::transport::{Client, Method};
+use crate::transport::{Client, Method, decode_response};
 
 /// Server to remove from the Raft configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,7 +16,40 @@ pub enum PeerToRemove {
     Address(String),
 }
 
+/// Request about a migration from Consul.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MigrationAction<'a> {
+    /// Change nothing.
+    Status,
+    /// Follow again after an abort.
+    Follow,
+    /// Take the data over.
+    Switch {
+        /// Also switch if data would be lost.
+        is_partial: bool,
+        /// Longest time to hold requests, as a duration; empty for the default.
+        max_pause: &'a str,
+    },
+    /// Stop following.
+    Abort,
+}
+
 impl Client {
+    /// Sends a request about the migration, and returns the status after it.
+    pub async fn migration(&self, action: MigrationAction<'_>) -> Result<MigrationStatus, Error> {
+        let (method, target) = match action {
+            MigrationAction::Status => (Method::Get, Target::new("/v1/operator/migration")),
+            MigrationAction::Follow => (Method::Post, Target::new("/v1/operator/migration/follow")),
+            MigrationAction::Abort => (Method::Post, Target::new("/v1/operator/migration/abort")),
+            MigrationAction::Switch { is_partial, max_pause } => {
+                let target = Target::new("/v1/operator/migration/switch").optional("max-pause", max_pause);
+                (Method::Post, if is_partial { target.key("partial") } else { target })
+            }
+        };
+        let path = target.text();
+        Ok(decode_response(&path, &self.send(method, &path, Bytes::new()).await?.ok()?)?.rows)
+    }
+
     /// Returns the RPC address of the leader, or an empty string if there is none.
     pub async fn leader(&self) -> Result<String, Error> {
         Ok(self.get_json(Target::new("/v1/status/leader"), &QueryOptions::default()).await?.rows)

@@ -52,6 +52,9 @@ pub fn secret(input: &Input<'_>, component: &str) -> Value {
         if component == "server" {
             let purpose = if input.spec().federation.follows() { "replication" } else { "initial_management" };
             tokens[purpose] = material.management.secret().into();
+            if input.spec().migration.is_some() {
+                settings.insert("migration".to_owned(), json!({"token": material.management.secret()}));
+            }
         }
         settings.insert("acl".to_owned(), json!({"tokens": tokens}));
     }
@@ -77,6 +80,16 @@ pub fn server_settings(names: &Names, spec: &ConsulClusterSpec) -> Value {
     if !others.is_empty() {
         settings.insert("retry_join_wan".to_owned(), others.into());
         settings.insert("retry_interval_wan".to_owned(), "1s".into());
+    }
+    if let Some(migration) = &spec.migration {
+        let name = migration.tls_server_name.as_deref().unwrap_or_default();
+        let mut source = json!({"addresses": migration.addresses, "tls_server_name": name});
+        if spec.tls.mode != TlsMode::None {
+            for (setting, file) in [("ca_file", "ca.crt"), ("cert_file", "tls.crt"), ("key_file", "tls.key")] {
+                source[setting] = format!("{TLS_DIR}/{file}").into();
+            }
+        }
+        settings.insert("migration".to_owned(), source);
     }
     merged(settings, &spec.server.extra_config)
 }

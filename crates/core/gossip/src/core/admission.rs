@@ -23,13 +23,16 @@ pub enum Admission {
     /// Like `ReturningClient`, for a server. It also rejects the servers of HashiCorp's Consul, which would add it to
     /// their Raft configuration and to DNS.
     Server(String),
+    /// Like `Server`, in the pool of the Consul that it follows. Consul's servers take it for a client agent.
+    MigratingServer(String),
     /// Accept servers of any datacenter.
     Servers,
 }
 
 /// Returns whether a `build` tag is that of Concord, which reports version 2 or later without a revision. Consul has a
 /// revision after the colon, except in some packages of old versions.
-fn is_concord(build: &str) -> bool {
+#[must_use]
+pub fn is_concord(build: &str) -> bool {
     let major = build.strip_suffix(':').and_then(|version| version.split('.').next()?.parse::<u32>().ok());
     major.is_some_and(|major| major >= 2)
 }
@@ -54,7 +57,10 @@ impl GossipCore {
             Admission::Any => None,
             Admission::Servers if tag("role") != "consul" => Some(format!("Member '{node}' is not a server")),
             Admission::Servers => None,
-            Admission::Datacenter(ours) | Admission::ReturningClient(ours) | Admission::Server(ours)
+            Admission::Datacenter(ours)
+            | Admission::ReturningClient(ours)
+            | Admission::Server(ours)
+            | Admission::MigratingServer(ours)
                 if tag("dc") != ours =>
             {
                 Some(format!("Member '{node}' part of wrong datacenter '{}'", tag("dc")))
@@ -64,9 +70,10 @@ impl GossipCore {
                  see docs/migrating.md",
                 tag("build")
             )),
-            Admission::Datacenter(_) | Admission::ReturningClient(_) | Admission::Server(_) => {
-                self.conflicting_id(node, tag("id"))
-            }
+            Admission::Datacenter(_)
+            | Admission::ReturningClient(_)
+            | Admission::Server(_)
+            | Admission::MigratingServer(_) => self.conflicting_id(node, tag("id")),
         }
     }
 

@@ -17,7 +17,7 @@ mod serf;
 mod streams;
 mod survey;
 
-pub use admission::Admission;
+pub use admission::{Admission, is_concord};
 pub use encryption::Encryption;
 pub use keys::KeyChange;
 pub use outgoing_queries::{QueryId, QueryRequest, QueryResponses};

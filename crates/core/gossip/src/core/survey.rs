@@ -19,7 +19,7 @@ impl GossipCore {
     /// Returns whether a join starts with a survey. It doubles the traffic of a join, so new clients omit it.
     pub(super) fn needs_survey(&self) -> bool {
         match self.admission {
-            Admission::Server(_) => true,
+            Admission::Server(_) | Admission::MigratingServer(_) => true,
             Admission::ReturningClient(_) => !self.has_live_peers(),
             Admission::Any | Admission::Datacenter(_) | Admission::Servers => false,
         }

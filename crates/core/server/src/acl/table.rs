@@ -11,6 +11,7 @@ use super::query::AclQuery;
 use super::{check, mesh};
 use crate::peering::PeeringRequest;
 use crate::request::acl::AclWrite;
+use crate::request::migration::MigrationRequest;
 use crate::request::{Cluster, KeyOperation, Query, QueryChange, RequestError, UiQuery, Write};
 
 /// Authorizes a query.
@@ -175,6 +176,12 @@ pub fn check_cluster(view: &View, caller: &Caller, request: &Cluster) -> Result<
             PeeringRequest::GenerateToken { .. } | PeeringRequest::Establish { .. } | PeeringRequest::Delete { .. } => {
                 return caller.require(Peering, "", Change);
             }
+        },
+        Cluster::Migration(request) => match **request {
+            // Consul authorizes it.
+            MigrationRequest::Forward(_) => return Ok(()),
+            MigrationRequest::Status => Read,
+            MigrationRequest::Follow | MigrationRequest::Switch { .. } | MigrationRequest::Abort => Change,
         },
         // A snapshot contains all secrets.
         Cluster::SaveSnapshot { .. } | Cluster::RestoreSnapshot => return caller.require(Acl, "", Change),

@@ -22,12 +22,14 @@ use serde::{Deserialize, Serialize};
 
 pub mod acl;
 pub mod mesh;
+pub mod migration;
 pub mod peering;
 pub mod replication;
 
 pub use mesh::{IntentionCheck, MeshQuery, MeshWrite, Overrides};
 
 use acl::{AclQuery, AclResponse, AclWrite};
+use migration::{MigrationReply, MigrationRequest};
 use peering::{PeerReply, PeeringQuery, PeeringRequest};
 use replication::{Changes, SourceChanges};
 
@@ -93,6 +95,9 @@ pub struct ReadOptions {
     pub form: Form,
     /// Page of a list. The default is the complete list.
     pub page: Page,
+    /// True if Consul must answer during a migration, because the copy may be too old.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_source: bool,
 }
 
 /// Part of a list, and additions to its rows.
@@ -409,6 +414,8 @@ pub enum Cluster {
     },
     /// Peering change, or message of a peer. Executed by the leader.
     Peering(Box<PeeringRequest>),
+    /// Request about a migration from Consul. Executed by the leader.
+    Migration(Box<MigrationRequest>),
 }
 
 /// Response of a server.
@@ -461,6 +468,8 @@ pub enum Response {
     Replication(Replication),
     /// Response to a message of a peer.
     Peer(Box<PeerReply>),
+    /// Response to [`Cluster::Migration`].
+    Migration(Box<MigrationReply>),
 }
 
 /// Metadata of a read, which is returned in the `X-Consul-*` headers.
@@ -555,6 +564,9 @@ pub struct RequestError {
     /// True if the service or check to deregister is not in the catalog.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_not_registered: bool,
+    /// True if the request must be forwarded to Consul, which owns the data during a migration. Nothing was changed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_for_source: bool,
 }
 
 /// Kinds of failure. Older agents cannot decode a new kind, so further details are fields of [`RequestError`].
@@ -592,7 +604,7 @@ impl RequestError {
     /// Creates an error.
     #[must_use]
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), is_not_registered: false }
+        Self { kind, message: message.into(), is_not_registered: false, is_for_source: false }
     }
 
     /// Returns Consul's error for deregistering a missing object; `object` is `service` or `check`.

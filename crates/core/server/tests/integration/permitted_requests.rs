@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use server::acl::{AclQuery, Caller, table};
 use server::endpoint::{Prepared, evaluate, evaluate_page};
+use server::request::migration::MigrationRequest;
 use server::request::{Answer, Cluster, ErrorKind, IntentionCheck, KeyOperation, MeshQuery, MeshWrite, Page};
 use server::request::{Query, QueryChange, RequestError, Response, Write};
 
@@ -156,6 +157,8 @@ fn queries_and_cluster_requests_need_exactly_their_permissions() {
         ("keyring:write", keyring(KeyOperation::Use)),
         ("acl:write", Cluster::SaveSnapshot { stale: true }),
         ("operator:read", Cluster::AutopilotState),
+        ("operator:read", Cluster::Migration(Box::new(MigrationRequest::Status))),
+        ("operator:write", Cluster::Migration(Box::new(MigrationRequest::Abort))),
         ("operator:write", Cluster::AcceptSource { source: "dc1".into() }),
         ("operator:write", Cluster::TransferLeader { id: "".into() }),
     ];

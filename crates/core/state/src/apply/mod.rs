@@ -26,6 +26,7 @@ pub(crate) fn apply(draft: &mut Draft, index: u64, bytes: &[u8]) -> Outcome {
     let index = index + draft.tables.restored.offset;
     draft.tables.index = draft.tables.index.max(index);
     match Command::decode(bytes) {
+        Ok(command) if !draft.tables.admits(&command) => Outcome::Outdated,
         Ok(command) => {
             draft.set_time(Timestamp::default());
             match Authorization::decode(bytes) {
@@ -107,6 +108,7 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
         }
         Command::Checkpoint(level) => raise_level(draft, level),
         Command::PutDataId(body) => put_data_id(draft, body),
+        Command::Migration(step) => crate::migration::apply_step(draft, index, step),
         Command::ImportServices(body) => {
             Outcome::Bool(draft.import_services(index, &body.name, &body.id, body.services, &body.removed))
         }

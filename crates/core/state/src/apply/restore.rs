@@ -38,6 +38,7 @@ pub(crate) fn apply_restore(draft: &mut Draft, index: u64, change: RestoreChange
             tables.index = next;
             tables.staged = None;
             tables.level = draft.tables.level;
+            tables.migration = draft.tables.migration;
             // Keep the identities that the snapshot lacks. Servers of the first level cannot store any.
             let known = draft.tables.data_ids.iter().chain(tables.data_ids.iter());
             let known = known.filter(|_| draft.tables.level > Level::FIRST);

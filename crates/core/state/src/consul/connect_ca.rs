@@ -18,7 +18,7 @@ use crate::tables::Draft;
 const OWN_PROVIDER: &str = "consul";
 /// Name of the index that Consul uses for the CA roots.
 const ROOTS_INDEX: &str = "connect-ca-roots";
-const SERIAL_INDEX: &str = "connect-ca-builtin-serial";
+pub(super) const SERIAL_INDEX: &str = "connect-ca-builtin-serial";
 
 /// Parts of the certificate authority found so far.
 #[derive(Default)]

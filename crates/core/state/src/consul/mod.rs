@@ -9,6 +9,7 @@ mod acl;
 mod catalog;
 mod connect_ca;
 mod coordinate;
+pub(crate) mod export;
 mod kv;
 mod mesh;
 mod query;

@@ -1,10 +1,12 @@
 //! MessagePack values as written by Consul 1.8. It does not distinguish strings from bytes, so both are bytes here.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 
 use model::{Json, Timestamp, encode_base64};
 
 use crate::limits::{NESTING_MAX, SNAPSHOT_RECORD_BYTES_MAX};
+
+const YEAR_1_TO_1970_SECONDS: u64 = 62_135_596_800;
 
 /// MessagePack value.
 #[derive(Clone, Debug, PartialEq)]
@@ -239,7 +241,6 @@ impl Value {
     /// Decodes a timestamp in Go's binary format: a version, seconds since the year 1, nanoseconds, and a time zone,
     /// which has no effect. Returns `None` for other types and for times before 1970, such as the zero time.
     pub(crate) fn time(&self) -> Option<Timestamp> {
-        const YEAR_1_TO_1970_SECONDS: u64 = 62_135_596_800;
         let (version, rest) = self.bytes().split_first()?;
         let (seconds, rest) = rest.split_first_chunk()?;
         let (nanos, _) = rest.split_first_chunk()?;
@@ -249,5 +250,62 @@ impl Value {
         let seconds = u64::from_be_bytes(*seconds).checked_sub(YEAR_1_TO_1970_SECONDS)?;
         let nanos = u64::from(u32::from_be_bytes(*nanos));
         seconds.checked_mul(1_000_000_000)?.checked_add(nanos).map(Timestamp)
+    }
+
+    /// Returns a timestamp in Go's binary format, in UTC.
+    pub(crate) fn of_time(time: Timestamp) -> Self {
+        let (seconds, nanos) = (time.0 / 1_000_000_000 + YEAR_1_TO_1970_SECONDS, (time.0 % 1_000_000_000) as u32);
+        Self::Bytes([&[1][..], &seconds.to_be_bytes(), &nanos.to_be_bytes(), &[0xff, 0xff]].concat())
+    }
+
+    /// Converts JSON.
+    pub(crate) fn of_json(json: &Json) -> Self {
+        match json {
+            Json::Null => Self::Nil,
+            Json::Bool(it) => Self::Bool(*it),
+            Json::Number(it) => match (it.as_i64(), it.as_u64()) {
+                (Some(signed), _) => Self::Int(signed),
+                (None, Some(unsigned)) => Self::Uint(unsigned),
+                (None, None) => Self::Float(it.as_f64().unwrap_or_default()),
+            },
+            Json::String(it) => Self::Bytes(it.as_bytes().to_vec()),
+            Json::Array(list) => Self::List(list.iter().map(Self::of_json).collect()),
+            Json::Object(map) => {
+                Self::Map(map.iter().map(|(name, it)| (name.clone().into(), Self::of_json(it))).collect())
+            }
+        }
+    }
+
+    /// Adds a field to a map.
+    pub(crate) fn with(mut self, name: &str, value: Self) -> Self {
+        if let Self::Map(fields) = &mut self {
+            fields.push((name.as_bytes().to_vec(), value));
+        }
+        self
+    }
+
+    /// Encodes the value.
+    pub(crate) fn write(&self, out: &mut impl Write) -> io::Result<()> {
+        use rmp::encode;
+        let count = |length: usize| u32::try_from(length).map_err(io::Error::other);
+        match self {
+            Self::Nil => encode::write_nil(out),
+            Self::Bool(it) => encode::write_bool(out, *it),
+            Self::Int(it) => Ok(encode::write_sint(out, *it).map(drop)?),
+            Self::Uint(it) => Ok(encode::write_uint(out, *it).map(drop)?),
+            Self::Float(it) => Ok(encode::write_f64(out, *it)?),
+            Self::Bytes(bytes) => {
+                encode::write_str_len(out, count(bytes.len())?)?;
+                out.write_all(bytes)
+            }
+            Self::List(list) => {
+                encode::write_array_len(out, count(list.len())?)?;
+                list.iter().try_for_each(|value| value.write(out))
+            }
+            Self::Map(fields) => {
+                encode::write_map_len(out, count(fields.len())?)?;
+                fields.iter().try_for_each(|(name, value)| Self::Bytes(name.clone()).write(out).and(value.write(out)))
+            }
+        }
     }
 }

@@ -31,6 +31,7 @@ use model::{
 
 use crate::instance::Instance;
 use crate::level::Level;
+use crate::migration_step::Migration;
 use crate::radix::{Stamp, Tree};
 use crate::restore::{Restored, Staged};
 use crate::watch::Changes;
@@ -54,6 +55,8 @@ pub(crate) struct Tables {
     pub(crate) data_ids: Arc<BTreeMap<String, DataId>>,
     /// Effect of restores on indexes.
     pub(crate) restored: Restored,
+    /// Migration from Consul, if this cluster began with one.
+    pub(crate) migration: Option<Migration>,
     /// Chunks of a restore in progress.
     pub(crate) staged: Option<Arc<Staged>>,
     /// Nodes by name.

@@ -79,6 +79,18 @@ impl View {
         self.tables.autopilot.as_ref()
     }
 
+    /// Returns the progress of the migration from Consul, if this cluster began with one.
+    #[must_use]
+    pub fn migration(&self) -> Option<crate::Migration> {
+        self.tables.migration
+    }
+
+    /// Returns whether no leader has written anything yet.
+    #[must_use]
+    pub fn is_new(&self) -> bool {
+        self.tables.is_new()
+    }
+
     /// Returns the ID of the restore in progress, if any.
     #[must_use]
     pub fn staged_restore(&self) -> Option<u64> {

@@ -312,6 +312,7 @@ fn samples() -> Vec<(&'static str, Command)> {
             "put_data_id",
             Command::PutDataId(PutDataId { datacenter: "dc1".to_owned(), id: DataId(7), expected: DataId(3) }),
         ),
+        ("migration", Command::Migration(state::MigrationStep::Update { staged: 1, version: 2, source_index: 3 })),
     ]
 }
 

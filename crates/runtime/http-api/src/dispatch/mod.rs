@@ -17,6 +17,7 @@ use telemetry::traces::{Parent, Span};
 use super::audit_log::Record;
 use super::authorize::Access;
 use super::extract::{Call, Client};
+use super::migration::{Forwarding, forward};
 use super::path::{Path, is_literal, resolve_path, shortest};
 use super::query::Query;
 use super::redirect::redirect;
@@ -123,7 +124,8 @@ pub async fn handle(State(state): State<Arc<HttpState>>, request: Request<Body>)
     let client = head.extensions.get::<Client>().map(|client| client.0);
     let is_discovery = ["/v1/catalog/", "/v1/health/"].iter().any(|family| route.pattern.starts_with(family));
     let (headers, body) = (&head.headers, Mutex::new(body));
-    let mut call = Call { state: &state, path_suffix, is_discovery, query, headers, client, body };
+    let forwarding = Forwarding::new(route.pattern);
+    let mut call = Call { state: &state, path_suffix, is_discovery, query, headers, client, body, forwarding };
     // The route decides, because a path has many spellings.
     let logged_path = if precedes_secret(route.pattern) { route.pattern } else { head.uri.path() };
     let record = match &state.audit {
@@ -133,7 +135,7 @@ pub async fn handle(State(state): State<Arc<HttpState>>, request: Request<Body>)
     let started = Instant::now();
     // The span contains neither the path nor the query string, because both may contain secrets.
     let span = Span::of_request(traceparent(&head.headers), || format!("{} {}", head.method, route.pattern));
-    let reply = span.run(permitted(&state, endpoint, &mut call)).await;
+    let reply = span.run(answer(endpoint, &mut call, &head)).await;
     series_of(endpoint, route.pattern).since(started);
     count_catalog(route.pattern, reply.is_ok());
     if let Err(failure) = &reply {
@@ -145,6 +147,20 @@ pub async fn handle(State(state): State<Arc<HttpState>>, request: Request<Body>)
         record.end(response.status());
     }
     response
+}
+
+/// Returns the response of the handler, or that of Consul during a migration.
+async fn answer(endpoint: &Endpoint, call: &mut Call<'_>, head: &http::request::Parts) -> Answer {
+    loop {
+        let reply = permitted(call.state, endpoint, call).await;
+        if !call.must_forward() {
+            return reply;
+        }
+        // The switch is final, so the handler runs at most twice.
+        if let Some(reply) = Box::pin(forward(call, head)).await? {
+            return Ok(reply);
+        }
+    }
 }
 
 /// Handles the request if it meets the conditions of its endpoint.

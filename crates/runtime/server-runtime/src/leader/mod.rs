@@ -13,13 +13,14 @@ use std::time::Duration;
 
 use backend::tokens::{Tokens, now};
 use futures::future::BoxFuture;
-use model::{AgentMember, AutopilotChange, AutopilotConfig, KvHistoryLimits, NodeName, Token};
+use model::{AgentMember, AutopilotChange, AutopilotConfig, Deregistration, KvHistoryLimits, NodeName, Token};
 use raft::node::{ProposeError, RaftNode};
+use serf::member_tags::AgentKind;
 use serf::{Pool, member_tags, user_event};
 use server::acl::{self, Context};
 use server::leader::expiry::{self, Step};
 use server::leader::failure_limiter::{FailureLimiter, Plan};
-use server::leader::reconcile::reconcile;
+use server::leader::reconcile::{CONSUL_SERVICE, reconcile};
 use server::leader::tombstones::TombstoneReaper;
 use server::request::{Action, Consistency, Request, RequestError, Write};
 use state::Command;
@@ -94,13 +95,7 @@ pub fn run(context: Arc<LeaderContext>) -> BoxFuture<'static, ()> {
             tracing::info!(target: "agent::leader", "cluster leadership acquired");
             user_event::announce_leader(&context.lan, &context.node).await;
             tokio::select! {
-                () = lead(&context) => {}
-                () = context.local.sessions().expire(&context.local) => {}
-                () = expire_keys(&context.raft) => {}
-                () = replication::copy_all(&context) => {}
-                () = peering::maintain_peerings(&context) => {}
-                () = mesh::follow_primary(&context) => {}
-                () = vault::maintain(&context) => {}
+                () = run_tasks(&context) => {}
                 lost = leadership.wait_for(|state| !state.is_local) => {
                     tracing::info!(target: "agent::leader", "cluster leadership lost");
                     if lost.is_err() {
@@ -110,6 +105,19 @@ pub fn run(context: Arc<LeaderContext>) -> BoxFuture<'static, ()> {
             }
         }
     })
+}
+
+async fn run_tasks(context: &Arc<LeaderContext>) {
+    Box::pin(context.local.follow_until_switch()).await;
+    tokio::select! {
+        () = lead(context) => {}
+        () = context.local.sessions().expire(&context.local) => {}
+        () = expire_keys(&context.raft) => {}
+        () = replication::copy_all(context) => {}
+        () = peering::maintain_peerings(context) => {}
+        () = mesh::follow_primary(context) => {}
+        () = vault::maintain(context) => {}
+    }
 }
 
 async fn lead(context: &LeaderContext) {
@@ -206,15 +214,18 @@ impl Members {
         BARRIERS.count();
         context.raft.ready_to_read(Consistency::Consistent).await.ok()?;
         BARRIER.since(started);
-        let members: Vec<AgentMember> =
-            context.lan.members().iter().map(|member| member_tags::agent_member(member)).collect();
+        let (members, former_servers) = members(&context.lan);
         let view = context.raft.reader().view();
         let mut writes = reconcile(&view, &members, &context.node, &context.datacenter);
         let servers: Vec<_> = context.raft.members().into_iter().map(|member| member.id).collect();
         let grace_ends = self.unknown.hold_back(&mut writes, &view, &members, &servers, self.started.elapsed());
         let plan = self.limiter.plan(writes, &view, &members, &context.datacenter, self.started.elapsed());
         self.report(&plan);
-        for write in plan.free {
+        let former = former_servers.into_iter().filter(|node| view.instance(node, CONSUL_SERVICE).is_some());
+        let former = former.map(|node| {
+            Write::Deregister(Deregistration { node, service_id: CONSUL_SERVICE.into(), ..Deregistration::default() })
+        });
+        for write in plan.free.into_iter().chain(former).collect::<Vec<_>>() {
             written(context, write).await?;
         }
         for write in plan.turns {
@@ -243,6 +254,20 @@ impl Members {
         }
         self.is_limiting = plan.waiting > 0;
     }
+}
+
+/// Returns the members, and the names of the servers of Consul among them. After a migration, these are ordinary nodes.
+fn members(lan: &Pool) -> (Vec<AgentMember>, Vec<NodeName>) {
+    let (mut members, mut former_servers) = (Vec::new(), Vec::new());
+    for member in lan.members().iter() {
+        let mut converted = member_tags::agent_member(member);
+        if member_tags::kind(member) == Some(AgentKind::ConsulServer) {
+            converted.tags.insert("role".to_owned(), "node".to_owned());
+            former_servers.push(NodeName::new(&converted.name));
+        }
+        members.push(converted);
+    }
+    (members, former_servers)
 }
 
 /// Proposes a write of the reconciliation. Returns `None` if it failed.

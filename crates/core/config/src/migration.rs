@@ -1,0 +1,52 @@
+//! Settings of a server that follows a running Consul.
+
+use std::path::PathBuf;
+
+use model::Token;
+
+use crate::read::Reader;
+
+const ADDRESSES: &str = "migration.addresses";
+
+/// Consul cluster whose state a new server copies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MigrationSource {
+    /// HTTP addresses of its servers; at least one.
+    pub addresses: Vec<String>,
+    /// Management token.
+    pub token: Token,
+    /// CA certificates that verify its servers; `None` for those of the system.
+    pub ca_file: Option<PathBuf>,
+    /// Client certificate.
+    pub cert_file: Option<PathBuf>,
+    /// Private key of the client certificate.
+    pub key_file: Option<PathBuf>,
+    /// Name in the certificates of its servers; empty for the host of each address.
+    pub tls_server_name: String,
+}
+
+/// Returns the source; `None` if there is none.
+pub(crate) fn migration(reader: &mut Reader<'_>, datacenter: &str) -> Option<MigrationSource> {
+    let path = |key| reader.some_text(key).map(PathBuf::from);
+    let source = MigrationSource {
+        addresses: reader.text_list(ADDRESSES),
+        token: Token::new(reader.text("migration.token")),
+        ca_file: path("migration.ca_file"),
+        cert_file: path("migration.cert_file"),
+        key_file: path("migration.key_file"),
+        tls_server_name: reader.text("migration.tls_server_name"),
+    };
+    if source.addresses.is_empty() {
+        return None;
+    }
+    if !reader.flag("server") {
+        reader.refuse(ADDRESSES, "migration is a setting of servers; client agents need none");
+    }
+    let primary = reader.some_text("primary_datacenter").or_else(|| reader.some_text("acl_datacenter"));
+    let is_federated = ["retry_join_wan", "start_join_wan"].iter().any(|key| !reader.text_list(key).is_empty());
+    if is_federated || primary.is_some_and(|primary| !primary.eq_ignore_ascii_case(datacenter)) {
+        let text = "a migration needs a datacenter that is not federated: remove retry_join_wan and primary_datacenter";
+        reader.refuse(ADDRESSES, text);
+    }
+    Some(source)
+}

@@ -1,0 +1,243 @@
+//! Export of the state in Consul's format, for the way back. It is the reverse of the import, record by record.
+//!
+//! Consul ignores fields that it does not know. Intentions have the format of 1.8 if that can express them, because
+//! later versions convert it.
+
+use std::io::{self, Write};
+
+use model::{CaProvider, ConfigEntry, EntryKind, Intention, MeshCa, Node, Timestamp, parse_nanos};
+use serde::Serialize;
+
+use super::value::Value;
+use crate::key::key;
+use crate::source::Table;
+use crate::tables::{BOOTSTRAP, Tables};
+
+/// Fields that are durations in Consul's records and text in the API.
+const DURATIONS: &[&str] = &[
+    "BaseEjectionTime",
+    "BaseInterval",
+    "CacheDuration",
+    "ConnectTimeout",
+    "DeregisterCriticalServiceAfter",
+    "IdleTimeout",
+    "Interval",
+    "LastContactThreshold",
+    "MaxInterval",
+    "MaxTokenTTL",
+    "RequestTimeout",
+    "ServerStabilizationTime",
+    "TTL",
+    "Timeout",
+];
+
+/// Fields that are binary timestamps in Consul's records and text in the API.
+const TIMES: &[&str] = &[
+    "CreateTime",
+    "CreatedAt",
+    "ExpirationTime",
+    "LastTransitionTime",
+    "LegacyCreateTime",
+    "LegacyUpdateTime",
+    "NotAfter",
+    "NotBefore",
+    "UpdatedAt",
+];
+
+/// Fields whose content is chosen by users, and is not converted.
+const OPAQUE: &[&str] = &["Add", "Arguments", "Config", "Header", "LegacyMeta", "Meta", "Set"];
+
+/// Returns descriptions of the data that Consul's format cannot hold.
+pub(crate) fn losses(tables: &Tables) -> Vec<String> {
+    let counted = [
+        (tables.expiries.len(), "the TTLs of keys, which would never expire"),
+        (tables.peerings.len(), "peerings, which must be established again"),
+        (tables.mesh_ca.iter().filter(|ca| ca.provider() != CaProvider::Consul).count(), "the CA in Vault"),
+        (intentions(tables).filter(|it| it.dry_run).count(), "intentions with DryRun"),
+    ];
+    counted.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{what} ({count})")).collect()
+}
+
+/// Writes the content of `state.bin`.
+pub(crate) fn write(tables: &Tables, output: &mut impl Write) -> io::Result<()> {
+    map([("LastIndex", Value::Uint(tables.index))]).write(output)?;
+    let mut put = |kind: u8, record: Value| {
+        output.write_all(&[kind])?;
+        record.write(output)
+    };
+    for node in tables.nodes.iter() {
+        put(0, node_record(node)?)?;
+    }
+    for instance in tables.services.iter() {
+        put(0, node_record(&instance.node)?.with("Service", plain(&instance.service)?))?;
+    }
+    for check in tables.checks.iter() {
+        let Some(node) = tables.node(&check.node) else { continue };
+        put(0, node_record(node)?.with("Check", converted(check)?))?;
+    }
+    for session in tables.sessions.iter() {
+        put(3, plain(session)?)?;
+    }
+    write_acl(tables, &mut put)?;
+    for entry in tables.kv.iter() {
+        let (key, value) = (Value::Bytes(entry.key.to_vec()), Value::Bytes(entry.value.0.to_vec()));
+        let numbers = map([
+            ("LockIndex", Value::Uint(entry.lock_index)),
+            ("Flags", Value::Uint(entry.flags)),
+            ("CreateIndex", Value::Uint(entry.create_index)),
+            ("ModifyIndex", Value::Uint(entry.modify_index)),
+        ]);
+        put(2, numbers.with("Key", key).with("Value", value).with("Session", text(&entry.session)))?;
+    }
+    for query in tables.prepared_queries.iter() {
+        put(7, plain(query)?)?;
+    }
+    if let Some(autopilot) = &tables.autopilot {
+        put(9, converted(autopilot)?)?;
+    }
+    write_mesh(tables, &mut put)?;
+    // No result may have a lower index than before.
+    let names = [Table::Nodes, Table::Services, Table::Checks, Table::Kv, Table::Sessions].map(Table::name);
+    let bootstrap = tables.indexes.get(&key([BOOTSTRAP])).map(|index| (BOOTSTRAP, *index));
+    let serial = tables.mesh_ca.iter().map(|ca| (super::connect_ca::SERIAL_INDEX, ca.last_serial));
+    for (name, index) in names.into_iter().map(|name| (name, tables.index)).chain(bootstrap).chain(serial) {
+        put(16, map([("Key", text(name)), ("Value", Value::Uint(index))]))?;
+    }
+    Ok(())
+}
+
+fn write_acl(tables: &Tables, put: &mut impl FnMut(u8, Value) -> io::Result<()>) -> io::Result<()> {
+    let acl = &tables.acl;
+    acl.tokens.iter().try_for_each(|token| put(17, converted(token)?))?;
+    acl.policies.iter().try_for_each(|policy| put(19, converted(policy)?))?;
+    acl.roles.iter().try_for_each(|role| put(23, converted(role)?))?;
+    acl.auth_methods.iter().try_for_each(|method| put(27, converted(method)?))?;
+    acl.binding_rules.iter().try_for_each(|rule| put(25, converted(rule)?))
+}
+
+fn write_mesh(tables: &Tables, put: &mut impl FnMut(u8, Value) -> io::Result<()>) -> io::Result<()> {
+    for ca in tables.mesh_ca.iter().filter(|ca| ca.provider() == CaProvider::Consul) {
+        write_ca(ca, put)?;
+    }
+    let is_old_format = tables.intention_entries().map(plain).all(|it| it.is_ok_and(|it| is_simple(&it)));
+    if is_old_format {
+        for intention in intentions(tables).filter(|it| !it.dry_run) {
+            put(12, converted(&with_id(intention))?)?;
+        }
+    } else {
+        put(31, map([("Key", text("intention-format")), ("Value", text("config-entry"))]))?;
+    }
+    let entries = tables.config_entries.iter();
+    for entry in entries.filter(|entry| !is_old_format || entry.kind != EntryKind::ServiceIntentions) {
+        put(22, entry_record(entry)?)?;
+    }
+    Ok(())
+}
+
+fn intentions(tables: &Tables) -> impl Iterator<Item = Intention> {
+    tables.intention_entries().flat_map(|entry| entry.intentions())
+}
+
+/// Returns whether an entry of intentions only allows and denies local services.
+fn is_simple(entry: &Value) -> bool {
+    let is_simple = |source: &Value| ["Permissions", "Peer", "SamenessGroup"].iter().all(|it| source.get(it).is_nil());
+    entry.get("JWT").is_nil() && matches!(entry.get("Sources"), Value::List(all) if all.iter().all(is_simple))
+}
+
+/// Gives an intention the UUID that the old format requires.
+fn with_id(mut intention: Intention) -> Intention {
+    if intention.id.is_empty() {
+        let names = format!("{}\0{}", intention.source_name, intention.destination_name);
+        let hex = model::hex(model::digest::sha256(names.as_bytes()));
+        intention.id = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..32]].join("-");
+    }
+    intention
+}
+
+fn entry_record(entry: &ConfigEntry) -> io::Result<Value> {
+    let mut fields = converted(entry)?;
+    if let (EntryKind::ServiceIntentions, Value::Map(fields)) = (entry.kind, &mut fields) {
+        for (_, sources) in fields.iter_mut().filter(|(name, _)| name == b"Sources") {
+            let Value::List(sources) = sources else { continue };
+            // Consul would enforce them.
+            sources.retain(|source| *source.get("DryRun") != Value::Bool(true));
+        }
+    }
+    if entry.kind == EntryKind::ProxyDefaults {
+        fields = encoded(&[fields])?;
+    }
+    encoded(&[text(entry.kind.as_str()), map([("Entry", fields)])])
+}
+
+fn write_ca(ca: &MeshCa, put: &mut impl FnMut(u8, Value) -> io::Result<()>) -> io::Result<()> {
+    let is_secondary = !ca.intermediate_cert.is_empty();
+    for root in &ca.roots {
+        let mut root = root.clone();
+        if root.active && is_secondary {
+            root.intermediate_certs.get_or_insert_default().push(ca.intermediate_cert.clone());
+        }
+        let rotated_out = ca.rotated_out.get(&root.id).map(|seconds| Timestamp(seconds.saturating_mul(1_000_000_000)));
+        put(13, converted(&root)?.with("RotatedOutAt", rotated_out.map_or(Value::Nil, Value::of_time)))?;
+    }
+    let config = plain(&ca.config)?;
+    let indexes =
+        || map([("CreateIndex", Value::Uint(ca.create_index)), ("ModifyIndex", Value::Uint(ca.modify_index))]);
+    // The oldest form of the ID, which all versions look for.
+    let id = format!("{},{}", config.get("PrivateKey").text(), config.get("RootCert").text());
+    let root = ca.roots.iter().find(|root| root.active && !is_secondary).map_or("", |root| &root.root_cert);
+    let key = indexes().with("ID", text(&id)).with("PrivateKey", text(&ca.private_key));
+    put(14, key.with("RootCert", text(root)).with("IntermediateCert", text(&ca.intermediate_cert)))?;
+    put(15, indexes().with("ClusterID", text(&ca.cluster_id)).with("Provider", text("consul")).with("Config", config))
+}
+
+fn node_record(node: &Node) -> io::Result<Value> {
+    Ok(plain(node)?.with("NodeMeta", plain(&node.meta)?))
+}
+
+fn text(text: &str) -> Value {
+    Value::Bytes(text.as_bytes().to_vec())
+}
+
+fn map<const N: usize>(fields: [(&str, Value); N]) -> Value {
+    Value::Map(fields.into_iter().map(|(name, value)| (name.as_bytes().to_vec(), value)).collect())
+}
+
+/// Returns a byte string that contains these values.
+fn encoded(values: &[Value]) -> io::Result<Value> {
+    let mut bytes = Vec::new();
+    values.iter().try_for_each(|value| value.write(&mut bytes))?;
+    Ok(Value::Bytes(bytes))
+}
+
+/// Returns an object with the fields of its JSON.
+fn plain(object: &impl Serialize) -> io::Result<Value> {
+    Ok(Value::of_json(&serde_json::to_value(object)?))
+}
+
+/// Like [`plain`], with durations and timestamps in their binary form, and without the hash, which Consul computes.
+fn converted(object: &impl Serialize) -> io::Result<Value> {
+    let mut value = plain(object)?;
+    convert(&mut value);
+    Ok(value)
+}
+
+fn convert(value: &mut Value) {
+    match value {
+        Value::List(list) => list.iter_mut().for_each(convert),
+        Value::Map(fields) => {
+            for (name, field) in fields {
+                let is_in = |names: &[&str]| names.iter().any(|it| it.as_bytes() == name);
+                match field {
+                    _ if is_in(OPAQUE) => {}
+                    _ if name == b"Hash" => *field = Value::Nil,
+                    Value::Bytes(_) if is_in(DURATIONS) => *field = Value::Int(parse_nanos(&field.text()).unwrap_or(0)),
+                    Value::Bytes(_) if is_in(TIMES) => {
+                        *field = Timestamp::parse(&field.text()).map_or(Value::Nil, Value::of_time);
+                    }
+                    _ => convert(field),
+                }
+            }
+        }
+        _ => {}
+    }
+}

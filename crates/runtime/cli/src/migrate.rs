@@ -1,0 +1,241 @@
+//! `consul migrate`.
+
+use std::fs::File;
+use std::io::BufReader;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::time::Duration;
+
+use client::{Client, MigrationAction, os_error_text};
+use config::{Inputs, Loaded};
+use model::{MigrationPhase, MigrationStatus, format_duration};
+
+use crate::command::{Command, Failure, Outcome, Report, Run, Shared};
+use crate::connect::with_agent;
+use crate::flags::{Flag, Parsed, ValueKind};
+use crate::output::pretty_json;
+use crate::sources::{host, read};
+
+/// Interval at which `follow` asks for the status.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The group.
+pub const COMMAND: Command = Command {
+    name: "migrate",
+    synopsis: "Moves a running Consul cluster to Concord",
+    usage: "<subcommand> [options] [args]",
+    about: "Moves a datacenter of Consul to Concord while its clients continue. Check it with plan, start new servers \
+            with a migration block in their configuration, wait with follow, replace the client agents, and finish \
+            with switch. See docs/migrating.md.",
+    flags: &[],
+    shared: Shared::None,
+    run: Run::Group,
+};
+
+/// The row of `plan`.
+pub const PLAN: Command = Command {
+    name: "migrate plan",
+    synopsis: "Lists what would prevent a migration",
+    usage: "[options] [FILE_OR_DIRECTORY...]",
+    about: "Reads the state and the settings of Consul through one of its agents, with a management token, and checks \
+            the configuration files of an agent. It changes nothing. The exit status is 2 if it finds a blocker.",
+    flags: &[],
+    shared: Shared::Http,
+    run: Run::Once(plan),
+};
+
+/// The row of `status`.
+pub const STATUS: Command = Command {
+    name: "migrate status",
+    synopsis: "Shows the phase and the lag of the migration",
+    usage: "[options]",
+    about: "Shows the phase of the migration, the age of the copy, and the agents that still run Consul.",
+    flags: &[Flag::new("format", ValueKind::Text("pretty|json"), "Output format.")],
+    shared: Shared::Http,
+    run: Run::Once(status),
+};
+
+/// The row of `follow`.
+pub const FOLLOW: Command = Command {
+    name: "migrate follow",
+    synopsis: "Waits until the new servers follow Consul",
+    about: "Waits until the new servers have a verified copy of Consul's state. It also continues an aborted migration.",
+    flags: &[],
+    run: Run::Once(follow),
+    ..STATUS
+};
+
+/// The row of `switch`.
+pub const SWITCH: Command = Command {
+    name: "migrate switch",
+    synopsis: "Makes the new servers the owners of the data",
+    about: "Holds requests, copies the last changes, verifies the copy and takes it over. All client agents must run \
+            Concord. If it fails, Consul still owns the data. It can be repeated.",
+    flags: &[
+        Flag::new(
+            "max-pause",
+            ValueKind::Text("duration"),
+            "Longest time to hold requests, up to 15s. Defaults to 5s.",
+        ),
+        Flag::new("partial", ValueKind::Bool, "Also switch if Consul has data that cannot be copied."),
+    ],
+    run: Run::Once(switch),
+    ..STATUS
+};
+
+/// The row of `abort`.
+pub const ABORT: Command = Command {
+    name: "migrate abort",
+    synopsis: "Stops the migration before the switch",
+    about: "Stops following Consul, which has all data. Move the client agents back first.",
+    flags: &[],
+    run: Run::Once(abort),
+    ..STATUS
+};
+
+/// The row of `export`.
+pub const EXPORT: Command = Command {
+    name: "migrate export",
+    synopsis: "Converts a snapshot to the format of Consul",
+    usage: "[options] SNAPSHOT OUTPUT",
+    about: "Converts a snapshot of Concord to one that Consul can restore, as the way back after the switch. It does \
+            not need an agent.",
+    flags: &[Flag::new("partial", ValueKind::Bool, "Leave out the data that Consul cannot hold, instead of failing.")],
+    shared: Shared::None,
+    run: Run::Once(export),
+};
+
+fn plan(parsed: &Parsed) -> Outcome {
+    let loaded = (!parsed.args.is_empty()).then(|| load(&parsed.args));
+    with_agent(parsed, async |client| {
+        let config = loaded.as_ref().and_then(|loaded| Some(&loaded.as_ref().ok()?.config));
+        let mut plan = migration::plan::plan(&client, config).await.map_err(failure)?;
+        match loaded {
+            Some(Ok(loaded)) => plan.warnings.extend(loaded.warnings),
+            Some(Err(problems)) => plan.blockers.push(format!("the configuration is invalid: {problems}")),
+            None => {}
+        }
+        let (mut lines, is_ready) = (plan.summary, plan.blockers.is_empty());
+        lines.extend(plan.warnings.iter().map(|text| format!("Warning: {text}")));
+        lines.extend(plan.blockers.iter().map(|text| format!("Blocker: {text}")));
+        lines.extend(is_ready.then(|| "Nothing prevents the migration.".to_owned()));
+        Ok(Report { code: if is_ready { 0 } else { 2 }, ..Report::lines(lines) })
+    })
+}
+
+fn load(paths: &[String]) -> Result<Loaded, String> {
+    let mut inputs = Inputs::default();
+    for path in paths {
+        inputs.files.extend(read(path, None)?.sources);
+    }
+    config::load(&inputs, &host()).map_err(|problems| problems.to_string())
+}
+
+fn failure(error: impl std::fmt::Display) -> Failure {
+    Failure::new(format!("Error: {error}"))
+}
+
+/// Sends a request about the migration. The message of a refusal is complete without its HTTP status.
+async fn send(client: &Client, action: MigrationAction<'_>) -> Result<MigrationStatus, Failure> {
+    client.migration(action).await.map_err(|error| match error {
+        client::Error::Status { body, .. } => failure(body),
+        other => failure(other),
+    })
+}
+
+fn without_arguments(parsed: &Parsed) -> Result<(), Failure> {
+    parsed.args.first().map_or(Ok(()), |it| Err(Failure::usage_error(format!("unexpected argument {it:?}"))))
+}
+
+fn status(parsed: &Parsed) -> Outcome {
+    without_arguments(parsed)?;
+    with_agent(parsed, async |client| {
+        let status = send(&client, MigrationAction::Status).await?;
+        match parsed.text("format") {
+            None | Some("pretty") => Ok(describe(&status)),
+            Some("json") => Ok(Report::line(pretty_json(&serde_json::to_value(status).map_err(failure)?, b"    "))),
+            Some(other) => Err(Failure::new(format!("Invalid format {other:?}: use pretty or json"))),
+        }
+    })
+}
+
+fn follow(parsed: &Parsed) -> Outcome {
+    without_arguments(parsed)?;
+    with_agent(parsed, async |client| {
+        let mut printed = String::new();
+        loop {
+            let progress = match client.migration(MigrationAction::Follow).await {
+                Ok(status) if status.lag_ms.is_some() && status.last_error.is_empty() => return Ok(describe(&status)),
+                Ok(status) if status.last_error.is_empty() => "copying the state of Consul".to_owned(),
+                Ok(status) => status.last_error,
+                Err(client::Error::Status { body, .. }) if body.starts_with("waiting for the first copy") => body,
+                Err(client::Error::Status { body, .. }) => return Err(failure(body)),
+                Err(other) => return Err(failure(other)),
+            };
+            if progress != printed {
+                eprintln!("{progress}");
+                printed = progress;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    })
+}
+
+fn switch(parsed: &Parsed) -> Outcome {
+    without_arguments(parsed)?;
+    let max_pause = parsed.text("max-pause").unwrap_or_default();
+    let action = MigrationAction::Switch { is_partial: parsed.is_set("partial"), max_pause };
+    with_agent(parsed, async |client| Ok(describe(&send(&client, action).await?)))
+}
+
+fn abort(parsed: &Parsed) -> Outcome {
+    without_arguments(parsed)?;
+    with_agent(parsed, async |client| Ok(describe(&send(&client, MigrationAction::Abort).await?)))
+}
+
+fn describe(status: &MigrationStatus) -> Report {
+    let duration = |ms: Option<u64>| ms.map(|ms| format_duration(Duration::from_millis(ms))).unwrap_or_default();
+    let next = match status.phase {
+        MigrationPhase::Waiting => "wait with `consul migrate follow`",
+        MigrationPhase::Following if status.consul_clients.is_empty() => "run `consul migrate switch`",
+        MigrationPhase::Following => "move the client agents of Consul",
+        MigrationPhase::Aborted => "stop the new servers, and delete their data directories",
+        MigrationPhase::Switched if status.consul_servers.is_empty() => "remove the migration block from the servers",
+        MigrationPhase::Switched => "stop the servers of Consul now; what is written to them is lost",
+    };
+    let rows = [
+        ("Phase", status.phase.to_string()),
+        ("Consul index", status.source_index.to_string()),
+        ("Lag", duration(status.lag_ms)),
+        ("Pause", duration(status.pause_ms)),
+        ("Records", if status.digest.is_empty() { String::new() } else { status.records.to_string() }),
+        ("Digest", status.digest.clone()),
+        ("Not copied", status.left_out.join(", ")),
+        ("Consul servers", status.consul_servers.join(", ")),
+        ("Consul clients", status.consul_clients.join(", ")),
+        ("Moved clients", status.moved_clients.len().to_string()),
+        ("Last error", status.last_error.clone()),
+        ("Next step", next.to_owned()),
+    ];
+    Report::lines(rows.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| format!("{name:<16}{value}")))
+}
+
+fn export(parsed: &Parsed) -> Outcome {
+    let [input, output] = parsed.args.as_slice() else {
+        return Err(Failure::usage_error("Expected two arguments: the snapshot and the new file"));
+    };
+    let at = |path: &str, error| failure(format!("{path}: {}", os_error_text(&error)));
+    let opened =
+        archive::read(BufReader::new(File::open(input).map_err(|error| at(input, error))?)).map_err(failure)?;
+    let losses = opened.state.losses_in_consul();
+    if !losses.is_empty() && !parsed.is_set("partial") {
+        return Err(failure(format!("Consul cannot hold {}; use -partial to leave that out", losses.join("; "))));
+    }
+    let file = File::options().write(true).create_new(true).mode(0o600).open(output).map_err(|it| at(output, it))?;
+    if let Err(error) = archive::write_for_consul(&file, &opened).and_then(|()| file.sync_all()) {
+        // The error of the write is the one to report.
+        let _ = std::fs::remove_file(output);
+        return Err(at(output, error));
+    }
+    let err = losses.iter().map(|loss| format!("Left out: {loss}\n")).collect();
+    Ok(Report { err, ..Report::line(format!("Wrote the state at index {} to {output}", opened.state.index())) })
+}

@@ -1,0 +1,165 @@
+//! `/v1/operator/migration`, and the requests that go to Consul during a migration.
+//!
+//! An agent does not know the phase. It handles each request as usual, and forwards it if the leader says that Consul
+//! owns the data.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::request::Parts;
+use http::{HeaderName, HeaderValue, StatusCode};
+use migration::limits::{SWITCH_PAUSE_DEFAULT, SWITCH_PAUSE_MAX};
+use model::{Json, format_duration, parse_duration};
+use server::request::migration::{Forwarded, MigrationReply, MigrationRequest, is_forwarded};
+use server::request::{Action, Cluster, Consistency, RequestError, Response};
+
+use super::extract::{Call, unexpected};
+use super::reply::{Answer, Failure, Reply};
+
+/// Query parameters of Concord that Consul would ignore. The copy answers such reads, and such writes are refused.
+const OWN_PARAMETERS: &[&str] = &[
+    "after",
+    "at-index",
+    "copy-from",
+    "depth",
+    "dry-run",
+    "history",
+    "limit",
+    "move-from",
+    "since",
+    "stream",
+    "times",
+    "ttl",
+];
+
+/// Endpoints of Concord that Consul lacks.
+const OWN_ENDPOINTS: &[&str] = &["/v1/acl/explain", "/v1/health/services"];
+
+/// Part of a [`Call`] that is needed to forward it.
+#[derive(Default)]
+pub struct Forwarding {
+    /// Pattern of the route.
+    route: &'static str,
+    /// True if the leader has left the request to Consul.
+    is_needed: AtomicBool,
+    /// Body, once it is read.
+    pub(crate) body: Bytes,
+}
+
+impl Forwarding {
+    pub(crate) fn new(route: &'static str) -> Self {
+        Self { route, ..Self::default() }
+    }
+
+    /// Takes note of the error of a request to the servers.
+    pub(crate) fn observe(&self, error: &RequestError) {
+        self.is_needed.fetch_or(error.is_for_source, Ordering::Relaxed);
+    }
+}
+
+impl Call<'_> {
+    fn can_forward(&self) -> bool {
+        let route = self.forwarding.route;
+        let is_own = |name: &&str| self.query.has(name) && !(*name == "limit" && route == "/v1/query/");
+        is_forwarded(route) && !OWN_ENDPOINTS.contains(&route) && !OWN_PARAMETERS.iter().any(is_own)
+    }
+
+    /// Marks a read that must not be answered from the copy of Consul's state.
+    pub(crate) fn mark_for_source(&self, action: &mut Action) {
+        if let Action::Read(options, _) = action {
+            let may_be_old = options.consistency == Consistency::Stale && options.max_stale_ms.is_none();
+            options.needs_source = !may_be_old && self.can_forward();
+        }
+    }
+
+    /// Returns whether the request must be forwarded instead of returning the result of its handler.
+    pub(crate) fn must_forward(&mut self) -> bool {
+        std::mem::take(self.forwarding.is_needed.get_mut()) && self.can_forward()
+    }
+}
+
+/// Forwards a request. Returns `None` if the switch came first; the handler can then run again.
+pub(crate) async fn forward(call: &mut Call<'_>, head: &Parts) -> Result<Option<Reply>, Failure> {
+    if call.headers.contains_key(migration::LOOP_HEADER) {
+        return Err(Failure::internal("migration.addresses names an agent of Concord instead of a server of Consul"));
+    }
+    let (min_index, wait_ms) = call.blocking()?;
+    let pair = |(name, value): (&str, &str)| match name {
+        "near" => (name.to_owned(), call.near().to_string()),
+        _ => (name.to_owned(), value.to_owned()),
+    };
+    let body = match call.forwarding.route {
+        "/v1/session/create" => with_node(&call.forwarding.body, &call.state.node_name),
+        _ => call.forwarding.body.clone(),
+    };
+    let (method, path) = (head.method.to_string(), head.uri.path().to_owned());
+    let request = Forwarded { method, path, query: call.query.pairs().map(pair).collect(), min_index, wait_ms, body };
+    match send(call, MigrationRequest::Forward(request)).await? {
+        MigrationReply::Forwarded { status, headers, body } => {
+            let reply = Reply::untyped(StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY), body);
+            let parse = |(name, value)| Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?));
+            Ok(Some(headers.into_iter().filter_map(parse).fold(reply, |it, (name, value)| it.with_header(name, value))))
+        }
+        MigrationReply::Status(_) => Err(Failure::internal("unexpected status of the migration from the server")),
+        MigrationReply::Switched => {
+            call.body = Body::from(call.forwarding.body.clone()).into();
+            Ok(None)
+        }
+    }
+}
+
+/// Adds this node to a new session that has none. Consul would use the node of its server.
+fn with_node(body: &Bytes, node: &str) -> Bytes {
+    let mut fields: serde_json::Map<String, Json> = serde_json::from_slice(body).unwrap_or_default();
+    fields.retain(|name, value| !name.eq_ignore_ascii_case("node") || value.as_str().is_some_and(|it| !it.is_empty()));
+    if !fields.keys().any(|name| name.eq_ignore_ascii_case("node")) {
+        fields.insert("Node".to_owned(), node.into());
+    }
+    Json::Object(fields).to_string().into()
+}
+
+async fn send(call: &Call<'_>, request: MigrationRequest) -> Result<MigrationReply, Failure> {
+    match call.cluster(Cluster::Migration(Box::new(request))).await? {
+        Response::Migration(reply) => Ok(*reply),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// Sends a request about the migration, and returns the status after it.
+pub async fn control(call: &mut Call<'_>, request: MigrationRequest) -> Answer {
+    match send(call, request).await? {
+        MigrationReply::Status(status) => Reply::json_of(&status),
+        MigrationReply::Forwarded { .. } | MigrationReply::Switched => {
+            Err(Failure::internal("unexpected response from the server in place of the status"))
+        }
+    }
+}
+
+/// Makes the switch. `?partial` accepts the loss of data, and `?max-pause` limits the time for which requests are held.
+pub async fn switch(call: &mut Call<'_>) -> Answer {
+    let pause = match call.query.text("max-pause") {
+        "" => Some(SWITCH_PAUSE_DEFAULT),
+        text => parse_duration(text).ok().filter(|pause| !pause.is_zero() && *pause <= SWITCH_PAUSE_MAX),
+    };
+    let Some(pause) = pause else {
+        let max = format_duration(SWITCH_PAUSE_MAX);
+        return Err(Failure::bad_request(format!("Invalid max-pause: it must be a duration of at most {max}")));
+    };
+    let pause_ms_max = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
+    let is_partial = call.query.get("partial").is_some_and(|text| lenient::parse_bool(text).unwrap_or(text.is_empty()));
+    control(call, MigrationRequest::Switch { is_partial, pause_ms_max }).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_belongs_to_this_node_unless_it_names_one() {
+        let with = |body: &'static str| with_node(&Bytes::from_static(body.as_bytes()), "own");
+        assert_eq!(with(""), r#"{"Node":"own"}"#);
+        assert_eq!(with(r#"{"node":"","TTL":"10s"}"#), r#"{"TTL":"10s","Node":"own"}"#);
+        assert_eq!(with(r#"{"node":"other"}"#), r#"{"node":"other"}"#);
+    }
+}

@@ -1,0 +1,55 @@
+//! Bodies for Consul's catalog endpoints, which refuse fields that their version lacks.
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde_json::Value;
+
+/// Fields whose content is chosen by users.
+const OPAQUE: &[&str] = &["Arguments", "Config", "Header", "Meta", "NodeMeta"];
+
+/// Field of checks that only informs, and that Consul 1.8 lacks.
+const EXPOSED_PORT: &str = "ExposedPort";
+
+/// Encodes a registration or deregistration without its empty fields.
+///
+/// # Errors
+/// Returns an error if it is not JSON.
+pub fn catalog_body(body: &impl Serialize) -> serde_json::Result<Bytes> {
+    let mut json = serde_json::to_value(body)?;
+    remove_empty(&mut json);
+    serde_json::to_vec(&json).map(Bytes::from)
+}
+
+fn remove_empty(value: &mut Value) {
+    match value {
+        Value::Array(list) => list.iter_mut().for_each(remove_empty),
+        Value::Object(fields) => fields.retain(|name, field| {
+            if !OPAQUE.contains(&name.as_str()) {
+                remove_empty(field);
+            }
+            name != EXPOSED_PORT && !is_empty(field)
+        }),
+        _ => {}
+    }
+}
+
+fn is_empty(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(flag) => !flag,
+        Value::Number(number) => number.as_i64() == Some(0),
+        Value::String(text) => text.is_empty(),
+        Value::Array(list) => list.is_empty(),
+        Value::Object(fields) => fields.is_empty(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn empty_values_of_users_are_kept() {
+        let body =
+            serde_json::json!({"PeerName": "", "Service": {"Meta": {"a": ""}, "Tags": [""], "Proxy": {"Mode": ""}}});
+        assert_eq!(super::catalog_body(&body).unwrap(), r#"{"Service":{"Meta":{"a":""},"Tags":[""]}}"#);
+    }
+}

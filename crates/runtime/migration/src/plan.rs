@@ -1,0 +1,109 @@
+//! Checks before a migration. They only read.
+
+use client::Client;
+use config::Config;
+use model::{AgentMember, MemberStatus};
+
+use crate::facts::{Protection, left_out};
+use crate::source::{SourceError, describe, download, open};
+
+/// Result of the checks.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// Description of the source.
+    pub summary: Vec<String>,
+    /// Problems that would stop the migration or lose data.
+    pub blockers: Vec<String>,
+    /// Things that need attention.
+    pub warnings: Vec<String>,
+}
+
+/// Checks the Consul cluster of an agent, and the configuration that agents of Concord will have, if it is given.
+///
+/// # Errors
+/// Returns an error if the agent is unreachable or refuses the token.
+pub async fn plan(agent: &Client, config: Option<&Config>) -> Result<Plan, SourceError> {
+    let source = describe(agent).await?;
+    let mut plan = Plan::default();
+    let (version, datacenter) = (&source.config.version, &source.config.datacenter);
+    plan.summary.push(format!("Consul {version}, datacenter {datacenter}"));
+    plan.check_members(&agent.members(false).await?);
+    let others: Vec<String> = agent.datacenters().await?.into_iter().filter(|name| name != datacenter).collect();
+    if !others.is_empty() {
+        plan.blockers.push(format!(
+            "the datacenter is federated with {}, and datacenters of Consul and Concord cannot reach each other",
+            others.join(", ")
+        ));
+    }
+    match open(download(agent.clone()).await?).await {
+        Ok(opened) => plan.check_state(&opened),
+        Err(error) => plan.blockers.push(error.to_string()),
+    }
+    let Some(config) = config else {
+        plan.warnings.push("no configuration was checked: add the files or directories of an agent".to_owned());
+        return Ok(plan);
+    };
+    if let Some(setting) = Protection::of(config).lacks(&source.protection()) {
+        plan.blockers.push(format!("the configuration must have {setting}, like Consul"));
+    }
+    // Consul returns an error if gossip is not encrypted.
+    let pools = agent.keyring(0, true).await.unwrap_or_default();
+    let keys: Vec<&String> = pools.iter().filter(|pool| !pool.wan).flat_map(|pool| pool.keys.keys()).collect();
+    plan.check_keys(&keys, config.gossip_encryption.key.as_deref().map(model::encode_base64));
+    Ok(plan)
+}
+
+impl Plan {
+    fn check_members(&mut self, members: &[AgentMember]) {
+        let with = |status: MemberStatus| members.iter().filter(move |member| member.status == status.number());
+        let is_server = |member: &&AgentMember| member.tags.get("role").is_some_and(|role| role == "consul");
+        let (servers, clients): (Vec<_>, Vec<_>) = with(MemberStatus::Alive).partition(is_server);
+        self.summary.push(format!("{} servers and {} client agents are running", servers.len(), clients.len()));
+        let failed: Vec<&str> = with(MemberStatus::Failed).map(|member| member.name.as_str()).collect();
+        if !failed.is_empty() {
+            self.warnings.push(format!("these agents are down, and must not return as Consul: {}", failed.join(", ")));
+        }
+    }
+
+    fn check_state(&mut self, opened: &archive::Opened) {
+        let copied = opened.inventory.rows.values().filter(|row| !row.is_left_out);
+        let (count, bytes) = copied.fold((0, 0), |(count, bytes), row| (count + row.count, bytes + row.bytes));
+        self.summary.push(format!("{count} records with {bytes} bytes at index {}", opened.state.index()));
+        let lost = left_out(&opened.inventory).into_iter();
+        self.blockers.extend(lost.map(|kind| format!("this data cannot be copied: {kind}")));
+    }
+
+    /// Compares the keys of the gossip pool with the configured one, which is all that a new server has.
+    fn check_keys(&mut self, installed: &[&String], configured: Option<String>) {
+        let problem = match configured {
+            None if installed.is_empty() => return,
+            Some(key) if installed == [&key] => return,
+            None => "gossip is encrypted: set encrypt to the key that `consul keyring -list` shows",
+            Some(_) if installed.is_empty() => "encrypt is set, but Consul does not encrypt gossip",
+            Some(key) if installed.contains(&&key) => {
+                "a rotation of the gossip key is incomplete: remove the unused keys"
+            }
+            Some(_) => "the gossip key was rotated: set encrypt to the key that `consul keyring -list` shows",
+        };
+        self.blockers.push(problem.to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rotated_gossip_key_is_a_blocker() {
+        let blockers = |installed: &[&str], configured: Option<&str>| {
+            let installed: Vec<String> = installed.iter().map(|key| (*key).to_owned()).collect();
+            let mut plan = Plan::default();
+            plan.check_keys(&installed.iter().collect::<Vec<_>>(), configured.map(str::to_owned));
+            plan.blockers.concat()
+        };
+        assert_eq!(blockers(&[], None) + &blockers(&["a"], Some("a")), "");
+        assert!(blockers(&["b"], Some("a")).contains("was rotated"));
+        assert!(blockers(&["a", "b"], Some("a")).contains("incomplete"));
+        assert!(blockers(&["a"], None).contains("is encrypted"));
+    }
+}

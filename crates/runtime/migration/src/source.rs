@@ -1,0 +1,271 @@
+//! Requests to the HTTP API of Consul's servers. They go to one server, and to the next one if it fails.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::fetch::encoded;
+use client::tls::TlsSettings;
+use client::{AddressError, Client, Error, Method, Reply};
+use model::{ANONYMOUS_SECRET, Token};
+use server::request::migration::{Forwarded, is_forwarded};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
+
+use crate::facts::{AgentSelf, Protection};
+use crate::limits;
+
+/// Header of all requests to the source. An agent of Concord does not forward such a request again.
+pub const LOOP_HEADER: &str = "x-concord-migration";
+
+/// Reason why the state of Consul cannot be copied. No message contains a token.
+#[derive(Debug, thiserror::Error)]
+pub enum SourceError {
+    /// The request failed.
+    #[error("cannot read from Consul: {0}")]
+    Request(Error),
+    /// The token is missing or too weak.
+    #[error("Consul refuses the token ({0}): it must be a management token")]
+    Denied(String),
+    /// The address is not that of a Consul server.
+    #[error("the address belongs to {0}: use the addresses of Consul's servers")]
+    NoServer(&'static str),
+    /// A setting of Consul is missing on this server.
+    #[error("the data of Consul needs this setting on the new servers: {0}")]
+    Setting(String),
+    /// The snapshot cannot be converted.
+    #[error("cannot use the snapshot of Consul: {0}")]
+    Snapshot(String),
+}
+
+impl From<Error> for SourceError {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Status { status: 403, body } => Self::Denied(body.trim().to_owned()),
+            other => Self::Request(other),
+        }
+    }
+}
+
+/// Failure of a forwarded request.
+#[derive(Debug, thiserror::Error)]
+pub enum ForwardError {
+    /// The request is invalid, and was not sent.
+    #[error("this request cannot be forwarded to Consul")]
+    Invalid,
+    /// No server of Consul was reached, and nothing was changed.
+    #[error("no server of Consul is reachable: {0}")]
+    Unreachable(Error),
+    /// The response was lost.
+    #[error("Consul did not respond: {0}; the outcome of the request is unknown")]
+    Lost(Error),
+}
+
+/// Servers of the Consul cluster whose state is copied.
+pub struct Source {
+    /// Clients without a token, one for each address. There is at least one.
+    servers: Vec<Client>,
+    /// Number of failovers, which selects the server.
+    failovers: AtomicUsize,
+    token: Token,
+    protection: Protection,
+    watches: Semaphore,
+    polls: Semaphore,
+    requests: Semaphore,
+}
+
+impl Source {
+    /// Returns the source of a configuration; `None` if it has none.
+    ///
+    /// # Errors
+    /// Returns an error if an address or a TLS file is invalid.
+    pub fn of(config: &config::Config) -> Result<Option<Self>, AddressError> {
+        let Some(config::MigrationSource { addresses, token, ca_file, cert_file, key_file, tls_server_name }) =
+            config.migration.clone()
+        else {
+            return Ok(None);
+        };
+        let tls = TlsSettings { ca_file, cert_file, key_file, server_name: tls_server_name, ..TlsSettings::default() };
+        let connect = |address: &String| {
+            Client::with_tls(address, &tls)?.with_timeout(limits::REQUEST_TIMEOUT).with_header(LOOP_HEADER, "1")
+        };
+        Ok(Some(Self {
+            servers: addresses.iter().map(connect).collect::<Result<_, _>>()?,
+            failovers: AtomicUsize::new(0),
+            token,
+            protection: Protection::of(config),
+            watches: Semaphore::new(limits::WATCHES_MAX),
+            polls: Semaphore::new(limits::POLLS_MAX),
+            requests: Semaphore::new(limits::REQUESTS_MAX),
+        }))
+    }
+
+    /// Runs `attempt` with one server after the other while it fails and `may_repeat` permits that.
+    async fn with_failover<T, E, F: Future<Output = Result<T, E>>>(
+        &self,
+        attempt: impl Fn(Client) -> F,
+        may_repeat: impl Fn(&E) -> bool,
+    ) -> Result<T, E> {
+        let first = self.failovers.load(Ordering::Relaxed);
+        let mut number = first;
+        loop {
+            let error = match attempt(self.servers[number % self.servers.len()].clone()).await {
+                Ok(done) => return Ok(done),
+                Err(error) => error,
+            };
+            number += 1;
+            self.failovers.fetch_max(number, Ordering::Relaxed);
+            if number == first + self.servers.len() || !may_repeat(&error) {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Returns the current state of Consul, converted and verified.
+    ///
+    /// # Errors
+    /// See [`SourceError`].
+    pub async fn snapshot(&self) -> Result<archive::Opened, SourceError> {
+        let download = |server: Client| async move {
+            let server = self.authorized(server)?;
+            let agent = describe(&server).await?;
+            if !agent.config.server {
+                return Err(SourceError::NoServer("a client agent"));
+            }
+            match self.protection.lacks(&agent.protection()) {
+                Some(setting) => Err(SourceError::Setting(setting)),
+                None => download(server).await,
+            }
+        };
+        open(self.with_failover(download, |_| true).await?).await
+    }
+
+    /// Returns the index of the last change of a key or a session.
+    ///
+    /// # Errors
+    /// See [`SourceError`].
+    pub async fn last_write(&self) -> Result<u64, SourceError> {
+        let ask = |server: Client| async move {
+            let server = self.authorized(server)?;
+            let mut last = 0;
+            // The response for a missing key has the index of all keys.
+            for path in ["/v1/kv/concord-migration/no-such-key?consistent", "/v1/session/list?consistent"] {
+                let reply = server.send(Method::Get, path, Bytes::new()).await?;
+                last = last.max(index_of(&if reply.status == 404 { reply } else { reply.ok()? }));
+            }
+            Ok(last)
+        };
+        self.with_failover(ask, |_| true).await
+    }
+
+    fn authorized(&self, server: Client) -> Result<Client, SourceError> {
+        server.with_token(&self.token).map_err(|error| SourceError::Denied(error.to_string()))
+    }
+
+    /// Sends the request of a client with its token, and returns Consul's response with any status.
+    ///
+    /// # Errors
+    /// See [`ForwardError`].
+    pub async fn forward(&self, token: &Token, request: &Forwarded) -> Result<Reply, ForwardError> {
+        if request.min_index == 0 || !request.is_read() {
+            let _permit = self.requests.acquire().await;
+            return self.send(token, request, None).await;
+        }
+        let end = Instant::now() + server::blocking::wait_time(request.wait_ms, 0);
+        loop {
+            let remaining = end.saturating_duration_since(Instant::now());
+            if let Ok(_permit) = self.watches.try_acquire() {
+                return self.send(token, request, Some(remaining)).await;
+            }
+            let reply = {
+                let _permit = self.polls.acquire().await;
+                self.send(token, request, None).await?
+            };
+            if remaining.is_zero() || !matches!(reply.status, 200 | 404) || index_of(&reply) > request.min_index {
+                return Ok(reply);
+            }
+            sleep(limits::POLL_INTERVAL.mul_f64(1.0 + rand::random::<f64>()).min(remaining)).await;
+        }
+    }
+
+    async fn send(&self, token: &Token, request: &Forwarded, wait: Option<Duration>) -> Result<Reply, ForwardError> {
+        let method = match request.method.as_str() {
+            "GET" => Method::Get,
+            "PUT" => Method::Put,
+            "POST" => Method::Post,
+            "DELETE" => Method::Delete,
+            _ => return Err(ForwardError::Invalid),
+        };
+        let target = &target(request, wait).ok_or(ForwardError::Invalid)?;
+        // Without a token, Consul would use the default token of its server.
+        let token = &if token.secret().is_empty() { Token::new(ANONYMOUS_SECRET) } else { token.clone() };
+        let wait = wait.unwrap_or_default();
+        let attempt = |server: Client| async move {
+            let server = server.with_token(token).map_err(|_| ForwardError::Invalid)?;
+            let server = server.with_timeout(limits::REQUEST_TIMEOUT + wait + wait / 16);
+            server.send(method, target, request.body.clone()).await.map_err(|error| match error {
+                Error::Connect { .. } => ForwardError::Unreachable(error),
+                _ => ForwardError::Lost(error),
+            })
+        };
+        self.with_failover(attempt, |error| request.is_read() || matches!(error, ForwardError::Unreachable(_))).await
+    }
+}
+
+/// Returns the path with the query; `None` if the request must not reach Consul.
+fn target(request: &Forwarded, wait: Option<Duration>) -> Option<String> {
+    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"?#".contains(&byte);
+    let path: String = request
+        .path
+        .bytes()
+        .map(|it| if is_plain(it) { char::from(it).into() } else { format!("%{it:02X}") })
+        .collect();
+    let given = request.query.iter().filter(|(name, _)| !["token", "index", "wait"].contains(&name.as_str()));
+    let mut pairs: Vec<String> = given.map(|(name, value)| format!("{}={}", encoded(name), encoded(value))).collect();
+    if let Some(wait) = wait {
+        pairs.push(format!("index={}&wait={}ms", request.min_index, wait.as_millis().max(1)));
+    }
+    is_forwarded(&path).then(|| if pairs.is_empty() { path } else { format!("{path}?{}", pairs.join("&")) })
+}
+
+fn index_of(reply: &Reply) -> u64 {
+    reply.header("x-consul-index").parse().unwrap_or(u64::MAX)
+}
+
+/// Returns the description of an agent of Consul.
+pub(crate) async fn describe(agent: &Client) -> Result<AgentSelf, SourceError> {
+    let reply = agent.send(Method::Get, "/v1/agent/self", Bytes::new()).await?.ok()?;
+    let agent: AgentSelf = serde_json::from_slice(&reply.body).map_err(|_| SourceError::NoServer("another program"))?;
+    if agent.is_concord() { Err(SourceError::NoServer("an agent of Concord")) } else { Ok(agent) }
+}
+
+/// Returns the archive of a new snapshot.
+pub(crate) async fn download(agent: Client) -> Result<Bytes, SourceError> {
+    let agent = agent.with_timeout(limits::SNAPSHOT_TIMEOUT).with_response_limit(Some(limits::SNAPSHOT_BYTES_MAX));
+    Ok(agent.send(Method::Get, "/v1/snapshot", Bytes::new()).await?.ok()?.body)
+}
+
+/// Converts an archive, on a thread that may block.
+pub(crate) async fn open(archive: Bytes) -> Result<archive::Opened, SourceError> {
+    let opened = tokio::task::spawn_blocking(move || archive::read(&*archive)).await;
+    let opened = opened.map_err(|error| SourceError::Snapshot(error.to_string()))?;
+    opened.map_err(|error| SourceError::Snapshot(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_caller_cannot_choose_other_endpoints_or_add_parameters_through_the_path() {
+        let request = |path: &str| Forwarded {
+            path: path.to_owned(),
+            query: vec![("token".into(), "secret".into()), ("filter".into(), "a&b".into())],
+            min_index: 7,
+            ..Forwarded::default()
+        };
+        let waiting = target(&request("/v1/kv/a?token=x y"), Some(Duration::from_secs(1)));
+        assert_eq!(waiting.as_deref(), Some("/v1/kv/a%3Ftoken=x%20y?filter=a%26b&index=7&wait=1000ms"));
+        assert_eq!(target(&request("/v1/agent/leave"), None), None);
+    }
+}

@@ -1,0 +1,195 @@
+//! Task of the leader that keeps the copy of Consul's state up to date, and makes the switch.
+
+use std::time::Duration;
+
+use backend::tokens::now;
+use migration::limits::{PAUSE_FACTOR, PAUSE_MAX, PAUSE_MIN, SWITCH_PAUSE_MAX};
+use model::MigrationPhase;
+use raft::node::ProposeError;
+use serf::member_tags::AgentKind;
+use server::request::{Consistency, RequestError};
+use state::{Command, MigrationStep, Records};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Progress, SwitchOrder, applied, failed, lock};
+use crate::server::Server;
+
+/// Error for a source in the configuration of a cluster that is in use.
+pub(super) const HAS_DATA: &str = "this cluster has its own data, which a migration would replace: remove the \
+                                   migration block, or start new servers with empty data directories";
+
+/// Interval at which the leader checks whether it can read, or repeats a step of unknown outcome.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+fn to_request_error(error: ProposeError) -> RequestError {
+    match error {
+        ProposeError::NotLeader => RequestError::no_leader(),
+        ProposeError::Failed(error) => error,
+    }
+}
+
+impl Server {
+    /// Follows Consul until this cluster owns its data. The caller must cancel this future when the server loses its
+    /// leadership, and at no other time.
+    pub(crate) async fn follow_until_switch(&self) {
+        while self.raft.ready_to_read(Consistency::Default).await.is_err() {
+            sleep(RETRY_INTERVAL).await;
+        }
+        if self.migrator.source.is_some() && self.migration_phase().is_none() {
+            tracing::error!(target: "agent::migration", "{HAS_DATA}");
+        }
+        let (sender, mut orders) = mpsc::channel(1);
+        *lock(&self.migrator.switches) = Some(sender);
+        *lock(&self.migrator.progress) = Progress::default();
+        while !self.owns_data() {
+            let started = Instant::now();
+            if self.migration_phase() != Some(MigrationPhase::Aborted) {
+                self.report(self.catch_up().await.err());
+                self.sessions.reap_lock_delays(&self.raft).await;
+            }
+            let is_failing = !lock(&self.migrator.progress).last_error.is_empty();
+            let took = started.elapsed();
+            let pause = if is_failing { PAUSE_MIN } else { (took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX) };
+            tokio::select! {
+                () = sleep(pause) => {}
+                () = async { sleep(took).await; self.migrator.outdated.notified().await } => {}
+                Some(order) = orders.recv() => {
+                    let result = self.switch(&order).await;
+                    // The client may be gone.
+                    let _ = order.done.send(result);
+                }
+            }
+        }
+    }
+
+    /// Records the result of a comparison, and logs it if it has changed.
+    fn report(&self, error: Option<RequestError>) {
+        let text = error.map(|error| error.message).unwrap_or_default();
+        let mut progress = lock(&self.migrator.progress);
+        if progress.last_error.is_empty() != text.is_empty() {
+            match text.is_empty() {
+                true => tracing::info!(target: "agent::migration", "the copy of Consul's state is up to date again"),
+                false => {
+                    tracing::warn!(target: "agent::migration", error = text, "failed to follow Consul, will retry")
+                }
+            }
+        }
+        progress.last_error = text;
+    }
+
+    /// Makes the copy equal to the current state of Consul, and verifies that. Returns the index of that state.
+    async fn catch_up(&self) -> Result<u64, RequestError> {
+        self.begin().await.map_err(to_request_error)?;
+        let started = Instant::now();
+        let opened = self.migrator.source()?.snapshot().await.map_err(|error| failed(error.to_string()))?;
+        let (source_index, left_out) = (opened.state.index(), migration::left_out(&opened.inventory));
+        let view = self.raft.reader().view();
+        let state::Migration { version, source_index: copied, .. } = view.migration().unwrap_or_default();
+        if source_index < copied {
+            return Err(failed(format!(
+                "Consul is at index {source_index}, before the copy at {copied}: it is another cluster, or was rebuilt"
+            )));
+        }
+        let (wanted, difference) = blocking(move || {
+            let wanted = Records::of(&opened.state);
+            let difference = Records::of(&view.snapshot()).difference(&wanted);
+            ((wanted.count(), wanted.digest()), difference)
+        })
+        .await?;
+        if let Some(difference) = difference {
+            let last = |staged| Command::Migration(MigrationStep::Update { staged, version, source_index });
+            applied(self.raft.propose_large(difference.into(), last).await?)?;
+            let copy = self.raft.reader().view().snapshot();
+            if blocking(move || Records::of(&copy).digest()).await? != wanted.1 {
+                return Err(failed("the digest of the copy differs from that of Consul's state; please report this"));
+            }
+        }
+        let (records, digest) = wanted;
+        if version == 0 {
+            tracing::info!(target: "agent::migration", records, index = source_index, "copied the state of Consul");
+        }
+        let mut progress = lock(&self.migrator.progress);
+        let last_error = std::mem::take(&mut progress.last_error);
+        *progress = Progress { compared: Some(started), source_index, records, digest, left_out, last_error };
+        Ok(source_index)
+    }
+
+    /// Records the start of the migration, and creates the secret that the servers share.
+    async fn begin(&self) -> Result<(), ProposeError> {
+        if self.raft.reader().load().migration().is_none() {
+            self.take_step(MigrationStep::Begin).await?;
+        }
+        let new_id = || uuid::Uuid::new_v4().to_string();
+        let secret = {
+            let context = server::acl::Context { now: now(), new_id: &new_id, reset_index: 0, datacenter: "" };
+            server::acl::write::server_secret(&self.raft.reader().load(), &context)
+        };
+        if let Some(command) = secret.filter(|_| self.guard.settings().enabled) {
+            self.raft.propose(Command::Acl(command).encode().into()).await?;
+        }
+        Ok(())
+    }
+
+    /// Holds all forwarded requests, catches up and takes the state over. Returns the time for which it held them.
+    async fn switch(&self, order: &SwitchOrder) -> Result<Duration, RequestError> {
+        let unchanged = |error: RequestError| failed(format!("{error}; Consul still owns the data"));
+        // Most changes are copied before requests are held.
+        self.catch_up().await.and_then(|_| self.check_ready(order.is_partial)).map_err(unchanged)?;
+        let (started, pause_max) = (Instant::now(), order.pause_max.min(SWITCH_PAUSE_MAX));
+        let prepare = async {
+            let hold = self.migrator.hold.write().await;
+            let source_index = self.catch_up().await?;
+            if self.migrator.source()?.last_write().await.map_err(|error| failed(error.to_string()))? > source_index {
+                return Err(failed(
+                    "keys or sessions changed while requests were held: a client writes to Consul's servers directly, \
+                     or a session has just expired",
+                ));
+            }
+            self.check_ready(order.is_partial).map(|()| (hold, source_index))
+        };
+        let too_slow = |_| failed(format!("could not catch up within {}", model::format_duration(pause_max)));
+        let (_hold, source_index) = timeout(pause_max, prepare).await.map_err(too_slow).flatten().map_err(unchanged)?;
+        let version = self.raft.reader().load().migration().unwrap_or_default().version;
+        let command = Command::Migration(MigrationStep::Switch { version, source_index });
+        // Requests are held until the outcome is known, or until this server is no longer the leader.
+        while self.raft.propose(command.encode().into()).await.is_err() {
+            sleep(RETRY_INTERVAL).await;
+        }
+        if !self.owns_data() {
+            return Err(unchanged(failed("the migration was aborted in the meantime")));
+        }
+        self.migrator.switched.notify_waiters();
+        tracing::info!(target: "agent::migration", source_index, "switched: these servers own the data now");
+        Ok(started.elapsed())
+    }
+
+    /// Checks that nothing depends on Consul's servers, and that no data would be lost.
+    fn check_ready(&self, is_partial: bool) -> Result<(), RequestError> {
+        let view = self.raft.reader().load();
+        let servers = self.running(AgentKind::ConsulServer);
+        if servers.is_empty() {
+            return Err(failed("no server of Consul is in the gossip pool: add them to retry_join"));
+        }
+        let clients = self.running(AgentKind::ConsulClient);
+        if !clients.is_empty() {
+            return Err(failed(format!("these agents still run Consul: {}; move or stop them", clients.join(", "))));
+        }
+        let is_on_server = |node: &str| servers.iter().any(|server| server.eq_ignore_ascii_case(node));
+        if let Some(session) = view.sessions().find(|session| is_on_server(&session.node)) {
+            return Err(failed(format!(
+                "the session {:?} belongs to Consul's server {}: let its client use an agent of Concord",
+                session.name, session.node
+            )));
+        }
+        let left_out = lock(&self.migrator.progress).left_out.join(", ");
+        if !left_out.is_empty() && !is_partial {
+            return Err(failed(format!("this data would be lost: {left_out}; use -partial to accept that")));
+        }
+        Ok(())
+    }
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, RequestError> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| failed(error.to_string()))
+}

@@ -1,0 +1,129 @@
+//! Requests that the leader sends to Consul.
+//!
+//! A response only counts if this server was still the leader, and no switch had begun, when it arrived. The last
+//! snapshot of the switch then contains everything that a client has written or seen.
+
+use migration::ForwardError;
+use model::{Deregistration, MigrationPhase, Registration, Token};
+use raft::node::ProposeError;
+use serde::Serialize;
+use server::request::migration::{Forwarded, MigrationReply};
+use server::request::{Consistency, ErrorKind, RequestError, Response};
+
+use super::{aborted, failed};
+use crate::server::{Attempt, Server};
+
+/// Headers of a response that the client gets, besides those with the prefix `x-consul-`.
+const HEADERS: [&str; 2] = ["content-type", "content-security-policy"];
+
+impl Server {
+    /// Sends a request to Consul, unless this cluster owns the data.
+    pub(super) async fn forward(&self, token: &Token, request: &Forwarded) -> Result<MigrationReply, ProposeError> {
+        let reply = match request.is_read() {
+            true => self.forward_read(token, request).await?,
+            false => self.forward_write(token, request).await?,
+        };
+        let Some(reply) = reply else { return Ok(MigrationReply::Switched) };
+        let headers = reply.headers.iter().filter_map(|(name, value)| {
+            let is_kept = name.as_str().starts_with("x-consul-") || HEADERS.contains(&name.as_str());
+            Some((name.to_string(), value.to_str().ok().filter(|_| is_kept)?.to_owned()))
+        });
+        Ok(MigrationReply::Forwarded { status: reply.status, headers: headers.collect(), body: reply.body })
+    }
+
+    /// Confirms the leadership, and returns whether Consul owns the data.
+    async fn is_source_in_charge(&self, consistency: Consistency) -> Result<bool, ProposeError> {
+        self.raft.ready_to_read(consistency).await?;
+        match self.migration_phase() {
+            Some(MigrationPhase::Aborted) => Err(ProposeError::Failed(aborted())),
+            Some(MigrationPhase::Waiting | MigrationPhase::Following) => Ok(true),
+            Some(MigrationPhase::Switched) | None => Ok(false),
+        }
+    }
+
+    async fn forward_read(&self, token: &Token, request: &Forwarded) -> Result<Option<client::Reply>, ProposeError> {
+        let switched = self.migrator.switched.notified();
+        if !self.is_source_in_charge(Consistency::Default).await? {
+            return Ok(None);
+        }
+        let source = self.migrator.source().map_err(ProposeError::Failed)?;
+        let mut leadership = self.raft.leadership();
+        let reply = tokio::select! {
+            reply = source.forward(token, request) => reply,
+            () = switched => return Ok(None),
+            _ = leadership.wait_for(|state| !state.is_local) => return Err(ProposeError::NotLeader),
+        };
+        let _hold = self.migrator.hold.read().await;
+        let is_strict = request.query.iter().any(|(name, _)| name == "consistent");
+        if !self.is_source_in_charge(if is_strict { Consistency::Consistent } else { Consistency::Default }).await? {
+            return Ok(None);
+        }
+        reply.map(Some).map_err(|error| ProposeError::Failed(failed(error.to_string())))
+    }
+
+    async fn forward_write(&self, token: &Token, request: &Forwarded) -> Result<Option<client::Reply>, ProposeError> {
+        let _hold = self.migrator.hold.read().await;
+        if !self.is_source_in_charge(Consistency::Default).await? {
+            return Ok(None);
+        }
+        let source = self.migrator.source().map_err(ProposeError::Failed)?;
+        let reply = source.forward(token, request).await.map_err(|error| {
+            let kind = match error {
+                ForwardError::Invalid => ErrorKind::BadRequest,
+                ForwardError::Unreachable(_) => ErrorKind::Failed,
+                ForwardError::Lost(_) => ErrorKind::Unknown,
+            };
+            ProposeError::Failed(RequestError::new(kind, error.to_string()))
+        })?;
+        if self.raft.ready_to_read(Consistency::Consistent).await.is_err() || self.owns_data() {
+            let text = "leadership was lost while Consul executed the request; its outcome is unknown";
+            return Err(ProposeError::Failed(RequestError::new(ErrorKind::Unknown, text)));
+        }
+        if request.path.starts_with("/v1/acl/") && reply.status == 200 {
+            // Agents authorize their own endpoints with the copy.
+            self.migrator.outdated.notify_one();
+        }
+        Ok(Some(reply))
+    }
+
+    /// Writes registrations to Consul's catalog. They are independent, and the response contains the first error.
+    pub(super) async fn register_in_source(
+        &self,
+        token: &Token,
+        registrations: impl IntoIterator<Item = &Registration>,
+    ) -> Result<Attempt, ProposeError> {
+        let mut result = Ok(Response::Written(true));
+        for registration in registrations {
+            match self.change_catalog(token, "/v1/catalog/register", registration).await? {
+                Attempt::Retry => return Ok(Attempt::Retry),
+                Attempt::Done(done) => result = result.and(done),
+            }
+        }
+        Ok(Attempt::Done(result))
+    }
+
+    /// Removes a node, service or check from Consul's catalog.
+    pub(super) async fn deregister_in_source(
+        &self,
+        token: &Token,
+        deregistration: &Deregistration,
+    ) -> Result<Attempt, ProposeError> {
+        self.change_catalog(token, "/v1/catalog/deregister", deregistration).await
+    }
+
+    async fn change_catalog(&self, token: &Token, path: &str, body: &impl Serialize) -> Result<Attempt, ProposeError> {
+        let body = migration::catalog_body(body).map_err(|error| ProposeError::Failed(failed(error.to_string())))?;
+        let request = Forwarded { method: "PUT".to_owned(), path: path.to_owned(), body, ..Forwarded::default() };
+        let Some(reply) = self.forward_write(token, &request).await? else { return Ok(Attempt::Retry) };
+        let kind = match reply.status {
+            200 => return Ok(Attempt::Done(Ok(Response::Written(true)))),
+            400 => ErrorKind::BadRequest,
+            403 => ErrorKind::Denied,
+            429 => ErrorKind::Busy,
+            _ => ErrorKind::Failed,
+        };
+        let text = reply.text();
+        let is_not_registered = text.contains("Unknown service") || text.contains("Unknown check");
+        Ok(Attempt::Done(Err(RequestError { is_not_registered, ..RequestError::new(kind, text) })))
+    }
+}

@@ -1,0 +1,258 @@
+//! Migration from a running Consul. Until the switch, Consul owns the data and these servers have a copy.
+//!
+//! `follow` keeps the copy up to date and makes the switch. `forward` sends requests to Consul. This file decides which
+//! requests the copy can answer.
+
+mod follow;
+mod forward;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use migration::Source;
+use model::{MemberStatus, MigrationPhase, MigrationStatus, Token, TxnOp};
+use raft::node::ProposeError;
+use serf::member_tags::{self, AgentKind};
+use server::request::migration::{MigrationReply, MigrationRequest};
+use server::request::{Action, Cluster, Consistency, ErrorKind, ReadOptions, Request, RequestError, Response, Write};
+use state::{Command, MigrationStep, Outcome};
+use tokio::sync::{Notify, RwLock, mpsc, oneshot};
+use tokio::time::Instant;
+
+use crate::server::{Attempt, Server};
+
+/// State of a migration on this server, besides the replicated one.
+pub(crate) struct Migrator {
+    /// Consul, if this server is configured to follow it.
+    source: Option<Source>,
+    /// Shared by forwarded requests, and exclusive during the switch.
+    hold: RwLock<()>,
+    /// Notified after the switch.
+    switched: Notify,
+    /// Notified when the copy should be updated without the usual pause.
+    outdated: Notify,
+    /// Requests for the switch. The task that follows Consul executes them, so that no client can cancel one halfway.
+    switches: Mutex<Option<mpsc::Sender<SwitchOrder>>>,
+    progress: Mutex<Progress>,
+}
+
+/// Request for the switch.
+struct SwitchOrder {
+    is_partial: bool,
+    pause_max: Duration,
+    /// Receives the time for which requests were held.
+    done: oneshot::Sender<Result<Duration, RequestError>>,
+}
+
+/// Result of the comparisons of this leader.
+#[derive(Clone, Default)]
+struct Progress {
+    /// Start of the last successful comparison.
+    compared: Option<Instant>,
+    source_index: u64,
+    records: u64,
+    digest: String,
+    left_out: Vec<String>,
+    last_error: String,
+}
+
+impl Migrator {
+    pub(crate) fn new(source: Option<Source>) -> Self {
+        Self {
+            source,
+            hold: RwLock::default(),
+            switched: Notify::new(),
+            outdated: Notify::new(),
+            switches: Mutex::default(),
+            progress: Mutex::default(),
+        }
+    }
+
+    fn source(&self) -> Result<&Source, RequestError> {
+        let text = "the leader cannot reach Consul: add the migration block to the configuration of all servers";
+        self.source.as_ref().ok_or_else(|| failed(text))
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn failed(text: impl Into<String>) -> RequestError {
+    RequestError::new(ErrorKind::Failed, text)
+}
+
+fn aborted() -> RequestError {
+    failed("the migration was aborted: use Consul, or continue with `consul migrate follow`")
+}
+
+impl Server {
+    /// Returns the phase of the migration; `None` if this cluster has none.
+    fn migration_phase(&self) -> Option<MigrationPhase> {
+        let view = self.raft.reader().load();
+        let is_expected = || self.migrator.source.is_some() && view.is_new();
+        view.migration().map(|it| it.phase).or_else(|| is_expected().then_some(MigrationPhase::Waiting))
+    }
+
+    /// Returns whether this cluster may change its data.
+    fn owns_data(&self) -> bool {
+        matches!(self.migration_phase(), None | Some(MigrationPhase::Switched))
+    }
+
+    /// Returns whether the state of this server is good enough for a read, as far as a migration is concerned.
+    pub(crate) fn has_data_for(&self, options: &ReadOptions) -> bool {
+        match self.migration_phase() {
+            None | Some(MigrationPhase::Switched) => true,
+            Some(MigrationPhase::Following) => !options.needs_source,
+            Some(MigrationPhase::Waiting | MigrationPhase::Aborted) => false,
+        }
+    }
+
+    /// Handles a request on the leader if the migration affects it.
+    pub(crate) async fn try_migrating(&self, request: &Request) -> Option<Attempt> {
+        let is_affected = match &request.action {
+            Action::Cluster(Cluster::Migration(wanted)) => {
+                let reply = Box::pin(self.migrate(&request.token, wanted)).await;
+                return Some(reply.map_or_else(Attempt::from, |it| Attempt::Done(Ok(Response::Migration(it.into())))));
+            }
+            Action::Read(options, _) => !self.has_data_for(options),
+            Action::Write(_)
+            | Action::Cluster(Cluster::RenewSession { .. } | Cluster::RestoreSnapshot | Cluster::Peering(_)) => {
+                !self.owns_data()
+            }
+            Action::Cluster(Cluster::SaveSnapshot { .. }) => !self.has_data_for(&ReadOptions::default()),
+            Action::Cluster(_) => false,
+        };
+        if !is_affected {
+            return None;
+        }
+        Some(Box::pin(self.leave_to_source(request)).await.unwrap_or_else(Attempt::from))
+    }
+
+    /// Sends a registration to Consul. For other requests, returns the error that makes the agent forward them.
+    async fn leave_to_source(&self, request: &Request) -> Result<Attempt, ProposeError> {
+        self.raft.ready_to_read(Consistency::Default).await?;
+        let text = match self.migration_phase() {
+            None | Some(MigrationPhase::Switched) => return Ok(Attempt::Retry),
+            Some(MigrationPhase::Aborted) => return Err(ProposeError::Failed(aborted())),
+            Some(MigrationPhase::Waiting) => self.waiting(),
+            Some(MigrationPhase::Following) => "this request is not available until the migration is switched".into(),
+        };
+        let is_for_source = match &request.action {
+            Action::Write(Write::Register(one)) => return self.register_in_source(&request.token, [&**one]).await,
+            Action::Write(Write::RegisterAll(all)) => return self.register_in_source(&request.token, all).await,
+            Action::Write(Write::Deregister(one)) => return self.deregister_in_source(&request.token, one).await,
+            // Agents send them again and again.
+            Action::Write(Write::Coordinate(_)) => return Ok(Attempt::Done(Ok(Response::Written(true)))),
+            // Consul would ignore the TTL.
+            Action::Write(Write::Txn(all)) => !all.iter().any(|it| matches!(it, TxnOp::Kv(change) if change.ttl > 0)),
+            _ => true,
+        };
+        Ok(Attempt::Done(Err(RequestError { is_for_source, ..failed(text) })))
+    }
+
+    fn waiting(&self) -> String {
+        let cause = &lock(&self.migrator.progress).last_error;
+        format!("waiting for the first copy of Consul's state{}{cause}", if cause.is_empty() { "" } else { ": " })
+    }
+
+    async fn migrate(&self, token: &Token, request: &MigrationRequest) -> Result<MigrationReply, ProposeError> {
+        self.raft.ready_to_read(Consistency::Default).await?;
+        if let MigrationRequest::Forward(forwarded) = request {
+            return self.forward(token, forwarded).await;
+        }
+        let refuse = |text: &str| Err(ProposeError::Failed(failed(text)));
+        let phase = self.migration_phase();
+        if phase == Some(MigrationPhase::Waiting) && self.guard.settings().enabled {
+            // No token is known yet.
+            return refuse(&self.waiting());
+        }
+        self.check_cluster(token, &Cluster::Migration(Box::new(request.clone()))).map_err(ProposeError::Failed)?;
+        let Some(phase) = phase else {
+            return refuse(match self.migrator.source {
+                Some(_) => follow::HAS_DATA,
+                None => "this cluster has no migration: see docs/migrating.md",
+            });
+        };
+        let mut pause = None;
+        match (request, phase) {
+            (MigrationRequest::Status | MigrationRequest::Forward(_), _)
+            | (MigrationRequest::Follow, MigrationPhase::Waiting | MigrationPhase::Following)
+            | (MigrationRequest::Switch { .. }, MigrationPhase::Switched) => {}
+            (MigrationRequest::Follow | MigrationRequest::Abort, MigrationPhase::Switched) => {
+                return refuse("the migration is switched already: see `consul migrate export` for the way back");
+            }
+            (MigrationRequest::Follow, MigrationPhase::Aborted) => self.take_step(MigrationStep::Resume).await?,
+            (MigrationRequest::Abort, _) => self.abort().await?,
+            (MigrationRequest::Switch { .. }, MigrationPhase::Waiting) => return refuse(&self.waiting()),
+            (MigrationRequest::Switch { .. }, MigrationPhase::Aborted) => return Err(ProposeError::Failed(aborted())),
+            (MigrationRequest::Switch { is_partial, pause_ms_max }, MigrationPhase::Following) => {
+                pause = Some(self.order_switch(*is_partial, Duration::from_millis(*pause_ms_max)).await?);
+            }
+        }
+        Ok(MigrationReply::Status(MigrationStatus { pause_ms: pause.map(millis), ..self.migration_status() }))
+    }
+
+    async fn abort(&self) -> Result<(), ProposeError> {
+        let moved = self.running(AgentKind::Client);
+        if !moved.is_empty() {
+            let text = format!("these agents depend on the new servers: {}; move them back first", moved.join(", "));
+            return Err(ProposeError::Failed(failed(text)));
+        }
+        self.take_step(MigrationStep::Abort).await
+    }
+
+    async fn order_switch(&self, is_partial: bool, pause_max: Duration) -> Result<Duration, ProposeError> {
+        let (done, result) = oneshot::channel();
+        let orders = lock(&self.migrator.switches).clone().ok_or(ProposeError::NotLeader)?;
+        orders.send(SwitchOrder { is_partial, pause_max, done }).await.map_err(|_| ProposeError::NotLeader)?;
+        // A switch can be repeated, so the next leader is asked if this one has stopped following.
+        result.await.map_err(|_| ProposeError::NotLeader)?.map_err(ProposeError::Failed)
+    }
+
+    async fn take_step(&self, step: MigrationStep) -> Result<(), ProposeError> {
+        applied(self.raft.propose(Command::Migration(step).encode().into()).await?).map_err(ProposeError::Failed)
+    }
+
+    /// Returns the sorted names of the running agents of a kind.
+    fn running(&self, kind: AgentKind) -> Vec<String> {
+        let members = self.lan.get().map(serf::Pool::members).unwrap_or_default();
+        let alive = members.iter().filter(|member| member_tags::status(member.status) == MemberStatus::Alive);
+        let mut names: Vec<String> =
+            alive.filter(|member| member_tags::kind(member) == Some(kind)).map(|it| it.name.to_string()).collect();
+        names.sort();
+        names
+    }
+
+    fn migration_status(&self) -> MigrationStatus {
+        let stored = self.raft.reader().load().migration().unwrap_or_default();
+        let progress = lock(&self.migrator.progress).clone();
+        let is_following = stored.phase == MigrationPhase::Following;
+        MigrationStatus {
+            phase: stored.phase,
+            source_index: stored.source_index.max(progress.source_index),
+            lag_ms: progress.compared.filter(|_| is_following).map(|compared| millis(compared.elapsed())),
+            records: progress.records,
+            digest: progress.digest,
+            last_error: progress.last_error,
+            consul_servers: self.running(AgentKind::ConsulServer),
+            consul_clients: self.running(AgentKind::ConsulClient),
+            moved_clients: self.running(AgentKind::Client),
+            left_out: progress.left_out,
+            pause_ms: None,
+        }
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Converts the outcome of a step.
+fn applied(outcome: Outcome) -> Result<(), RequestError> {
+    match outcome {
+        Outcome::Bool(true) => Ok(()),
+        Outcome::Error(text) => Err(failed(text)),
+        _ => Err(failed("the migration has changed in the meantime: see `consul migrate status`")),
+    }
+}

@@ -1,0 +1,471 @@
+//! Migration from a running Consul 1.8.7 with ACLs, TLS, gossip encryption and the service mesh.
+
+use std::net::{SocketAddr, TcpListener};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+use tests::dns::Question;
+use tests::kv_clients::KeyUsers;
+use tests::pki::TestCa;
+use tests::{Agent, Cluster, Program, eventually, http};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const MANAGEMENT: &str = "6a1f1f5e-7d0c-4c58-9b1c-0f0e5c1d2a3b";
+const GOSSIP_KEY: &str = "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=";
+
+/// Datacenter of Consul, and the settings that its agents share with those of Concord.
+struct Datacenter {
+    consul: Program,
+    ca: TestCa,
+    old: Cluster,
+}
+
+fn settings(ca: &TestCa) -> String {
+    format!(
+        r#"-hcl={}
+        verify_outgoing = true
+        verify_incoming_rpc = true
+        verify_server_hostname = true
+        encrypt = "{GOSSIP_KEY}"
+        disable_update_check = true
+        ports {{ https = 8501 }}
+        connect {{ enabled = true }}
+        performance {{ raft_multiplier = 2 }}
+        gossip_lan {{ suspicion_mult = 15 }}
+        acl {{
+          enabled = true
+          default_policy = "deny"
+          tokens {{ master = "{MANAGEMENT}" agent = "{MANAGEMENT}" default = "{MANAGEMENT}" }}
+        }}"#,
+        ca.config("agent")
+    )
+}
+
+impl Datacenter {
+    fn start(consul: Program, servers: usize) -> Self {
+        let ca = TestCa::new("migration");
+        ca.issue("agent", &["server.dc1.consul"], 2100);
+        let old = Cluster::start(&consul, servers, &[&settings(&ca)]);
+        wait_for(&old.servers[0], "/v1/connect/ca/roots", |roots| roots["Roots"][0]["Active"] == true);
+        Self { consul, ca, old }
+    }
+
+    fn join(&self) -> String {
+        format!("-retry-join={}", self.old.servers[0].address())
+    }
+
+    fn client(&self, name: &str) -> Agent {
+        let agent = Agent::start(&self.consul, &[&format!("-node={name}"), &self.join(), &settings(&self.ca)]);
+        wait_for(&agent, &format!("/v1/health/node/{name}"), |checks| checks[0]["Status"] == "passing");
+        agent
+    }
+
+    /// Returns the block that makes a server follow this datacenter.
+    fn source(&self, token: &str) -> String {
+        let addresses: Vec<String> =
+            self.old.servers.iter().map(|it| format!("https://{}:8501", it.address())).collect();
+        let ca = self.ca.path("ca.pem");
+        format!(
+            "-hcl=migration {{ addresses = {addresses:?} token = {token:?} ca_file = {ca:?} \
+             tls_server_name = \"server.dc1.consul\" }}"
+        )
+    }
+
+    /// Starts servers of Concord. They have no default token.
+    fn new_servers(&self, count: usize, token: &str) -> Cluster {
+        let settings = settings(&self.ca).replace(&format!("default = \"{MANAGEMENT}\""), "");
+        let start = |number| {
+            let (name, expect) = (format!("-node=new{number}"), format!("-bootstrap-expect={count}"));
+            Agent::start(&Program::ours(), &["-server", &name, &expect, &self.join(), &self.source(token), &settings])
+        };
+        let new = Cluster { servers: (0..count).map(start).collect() };
+        let _ = new.leader();
+        new
+    }
+}
+
+fn wait_for(agent: &Agent, path: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    eventually(path, TIMEOUT, || {
+        let response = agent.request("GET", path, b"")?;
+        let json = serde_json::from_slice(&response.body).unwrap_or_default();
+        if is_wanted(&json) { Ok(json) } else { Err(response.text()) }
+    })
+}
+
+fn wait_for_status(server: &Agent, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    wait_for(server, &format!("/v1/operator/migration?token={MANAGEMENT}"), is_wanted)
+}
+
+/// Runs `consul migrate`, and returns whether it succeeded, with its output.
+fn migrate(agent: &Agent, arguments: &[&str]) -> (bool, String) {
+    let token = format!("-token={MANAGEMENT}");
+    let address = format!("-http-addr={}", agent.address().port(8500));
+    let mut command = std::process::Command::new(Program::ours().path());
+    let output = command.args(["migrate", arguments[0], &token, &address]).args(&arguments[1..]).output().unwrap();
+    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+fn assert_refused(agent: &Agent, arguments: &[&str], cause: &str) {
+    let (is_done, output) = migrate(agent, arguments);
+    assert!(!is_done && output.contains(cause), "{arguments:?}: {output}");
+}
+
+/// Repeats a step until it succeeds, as an administrator would after an election.
+fn complete(agent: &Agent, arguments: &[&str]) -> String {
+    eventually(arguments[0], TIMEOUT, || match migrate(agent, arguments) {
+        (true, output) => Ok(output),
+        (false, output) => Err(output),
+    })
+}
+
+fn replace(agent: &mut Agent, program: &Program) {
+    agent.restart_as(program);
+    eventually("a write through the new program", TIMEOUT, || {
+        let response = agent.request("PUT", "/v1/kv/replaced", b"")?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
+    });
+}
+
+fn put(address: SocketAddr, path: &str, body: &str) -> Option<Value> {
+    let response = http::request_within(Duration::from_secs(20), address, "PUT", path, body.as_bytes()).ok()?;
+    (response.status == 200).then(|| serde_json::from_slice(&response.body).unwrap_or_default())
+}
+
+/// Clients that use one agent through the whole migration, and record each broken promise.
+#[derive(Default)]
+struct Load {
+    is_stopped: AtomicBool,
+    holders: AtomicU32,
+    acquisitions: AtomicU32,
+    lookups: AtomicU32,
+    faults: Mutex<Vec<String>>,
+}
+
+impl Load {
+    fn repeat(&self, mut step: impl FnMut() -> Result<(), String>) {
+        while !self.is_stopped.load(Ordering::Relaxed) {
+            self.faults.lock().unwrap().extend(step().err());
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
+    fn contend(&self, agent: SocketAddr, session: &str) {
+        self.repeat(|| {
+            let mut result = Ok(());
+            if put(agent, &format!("/v1/kv/contended?acquire={session}"), "") == Some(json!(true)) {
+                if self.holders.fetch_add(1, Ordering::SeqCst) > 0 {
+                    result = Err("the lock had two holders".to_owned());
+                }
+                self.acquisitions.fetch_add(1, Ordering::Relaxed);
+                put(agent, &format!("/v1/session/renew/{session}"), "");
+                self.holders.fetch_sub(1, Ordering::SeqCst);
+            }
+            put(agent, &format!("/v1/kv/contended?release={session}"), "");
+            put(agent, &format!("/v1/session/renew/{session}"), "");
+            result
+        });
+    }
+
+    fn watch(&self, agent: SocketAddr, path: &str) {
+        let mut index = 0;
+        self.repeat(|| match http::request(agent, "GET", &format!("{path}index={index}&wait=1s"), &[], b"") {
+            Ok(response) if response.status == 200 && response.index() < index => {
+                Err(format!("the index of {path} went from {index} to {}", response.index()))
+            }
+            Ok(response) if response.status == 200 => {
+                index = response.index();
+                Ok(())
+            }
+            _ => Ok(()),
+        });
+    }
+
+    fn look_up(&self, agent: SocketAddr) {
+        self.repeat(|| match Question::parse("web.service.consul A").send_request(agent) {
+            Ok(answer) if answer.matches("answer web.service.consul.").count() == 2 => {
+                self.lookups.fetch_add(1, Ordering::Relaxed);
+                Ok(())
+            }
+            // An agent that has just started knows no server yet.
+            Ok(answer) if !answer.contains("ServFail") => Err(format!("an instance is missing: {answer}")),
+            _ => Ok(()),
+        });
+    }
+
+    /// Waits until the contenders and the lookups have made progress.
+    fn advance(&self) {
+        for counter in [&self.acquisitions, &self.lookups] {
+            let wanted = counter.load(Ordering::Relaxed) + 10;
+            let faults = || format!("{:?}", self.faults.lock().unwrap());
+            eventually("progress", TIMEOUT, || {
+                (counter.load(Ordering::Relaxed) >= wanted).then_some(()).ok_or_else(faults)
+            });
+        }
+    }
+}
+
+/// Stops the load, also if the test fails.
+struct StopOnDrop<'a>(&'a Load);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.is_stopped.store(true, Ordering::Relaxed);
+    }
+}
+
+fn create_session(agent: &Agent, body: &str) -> String {
+    let created: Value = serde_json::from_str(&agent.put("/v1/session/create", body)).unwrap();
+    created["ID"].as_str().unwrap().to_owned()
+}
+
+/// Registers the service `web` with a check that passes, and returns a session that depends on the check.
+fn serve_web(agent: &Agent, target: &TcpListener) -> String {
+    let check = json!({"TCP": target.local_addr().unwrap().to_string(), "Interval": "2s"});
+    agent.put("/v1/agent/service/register", &json!({"Name": "web", "Port": 80, "Check": check}).to_string());
+    let node = agent.get_json("/v1/agent/self")["Config"]["NodeName"].as_str().unwrap().to_owned();
+    wait_for(agent, &format!("/v1/health/node/{node}"), |checks| checks[1]["Status"] == "passing");
+    create_session(agent, r#"{"TTL":"60s","ServiceChecks":[{"ID":"service:web"}]}"#)
+}
+
+#[test]
+fn a_cluster_under_load_moves_with_its_locks_and_can_move_back() {
+    let Some(consul) = Program::oracle() else { return };
+    let mut datacenter = Datacenter::start(consul, 3);
+    let mut clients = [datacenter.client("c1"), datacenter.client("c2")];
+    let target = TcpListener::bind("127.0.0.1:0").unwrap();
+    let sessions = clients.each_ref().map(|client| serve_web(client, &target));
+    assert_eq!(clients[0].put(&format!("/v1/kv/held?acquire={}", sessions[0]), "").trim(), "true");
+    let held = clients[0].get_json("/v1/kv/held");
+    let roots = clients[0].get_json("/v1/connect/ca/roots");
+    assert!(complete(&clients[0], &["plan"]).contains("3 servers and 2 client agents"));
+
+    let addresses = clients.each_ref().map(Agent::address);
+    let mut users = KeyUsers::start(Arc::new(Mutex::new(addresses.map(|it| it.port(8500)).to_vec())), 43, "");
+    let load = Load::default();
+    let new = std::thread::scope(|scope| {
+        let _stop = StopOnDrop(&load);
+        for (address, session) in addresses.iter().zip(&sessions) {
+            scope.spawn(|| load.contend(address.port(8500), session));
+            scope.spawn(|| load.watch(address.port(8500), "/v1/kv/contended?"));
+            scope.spawn(|| load.watch(address.port(8500), "/v1/health/service/web?"));
+            scope.spawn(|| load.look_up(address.port(8600)));
+        }
+        let new = datacenter.new_servers(3, MANAGEMENT);
+        complete(&new.servers[0], &["follow"]);
+        replace(&mut clients[0], &Program::ours());
+        load.advance();
+        wait_for_status(&clients[0], |status| status["MovedClients"] == json!(["c1"]));
+        assert_refused(&new.servers[0], &["switch"], "these agents still run Consul: c2");
+        register_on_both_sides(&clients);
+        replace(&mut clients[1], &Program::ours());
+        load.advance();
+        println!("{}", complete(&new.servers[0], &["switch"]));
+        load.advance();
+        datacenter.old.servers.clear();
+        load.advance();
+        new
+    });
+    users.stop();
+    let history = users.check_history(Duration::ZERO);
+    println!("{} operations on {} keys, {:?} acquisitions of the lock", history.calls, history.keys, load.acquisitions);
+    assert_eq!((history.broken, load.faults.into_inner().unwrap()), (vec![], vec![]));
+    assert_eq!(clients[1].get_json("/v1/kv/held"), held);
+    assert_eq!(clients[1].get_json("/v1/connect/ca/roots")["ActiveRootID"], roots["ActiveRootID"]);
+    wait_for(&clients[0], "/v1/catalog/service/consul", |servers| {
+        servers.as_array().is_some_and(|all| all.len() == 3 && all.iter().all(|it| it["Node"].as_str() > Some("new")))
+    });
+    assert_refused(&new.servers[0], &["abort"], "switched already");
+    move_back(&clients[0], &datacenter.consul, &datacenter.ca);
+}
+
+/// Checks that each of two agents finds what the other one registers, and that sessions get the node of their agent.
+fn register_on_both_sides(clients: &[Agent; 2]) {
+    for (own, other, name) in [(&clients[0], &clients[1], "moved"), (&clients[1], &clients[0], "staying")] {
+        let service = json!({"Name": name, "Port": 1, "Connect": {"SidecarService": {}}, "Check": {"TTL": "1h"}});
+        own.put("/v1/agent/service/register", &service.to_string());
+        for path in [format!("/v1/health/connect/{name}"), format!("/v1/health/connect/{name}?stale")] {
+            wait_for(other, &path, |found| found[0]["Service"]["Proxy"]["DestinationServiceName"] == name);
+        }
+    }
+    clients[0].put("/v1/agent/service/deregister/moved", "");
+    wait_for(&clients[1], "/v1/catalog/service/moved", |found| *found == json!([]));
+    let session = create_session(&clients[0], "");
+    assert_eq!(clients[1].get_json(&format!("/v1/session/info/{session}"))[0]["Node"], "c1");
+    assert!(clients[0].get_json("/v1/agent/connect/ca/leaf/web")["CertPEM"].is_string());
+}
+
+/// Exports the state of Concord, and compares it with that of a Consul that has restored it.
+fn move_back(ours: &Agent, consul: &Program, ca: &TestCa) {
+    ours.put("/v1/config", r#"{"Kind":"proxy-defaults","Name":"global","Config":{"protocol":"http"}}"#);
+    ours.put("/v1/config", r#"{"Kind":"service-resolver","Name":"web","ConnectTimeout":"7s"}"#);
+    ours.put("/v1/connect/intentions/exact?source=a&destination=web", r#"{"Action":"deny"}"#);
+    ours.put("/v1/acl/policy", r#"{"Name":"reader","Rules":"key \"held\" { policy = \"read\" }"}"#);
+    let token = ours.put("/v1/acl/token", r#"{"Policies":[{"Name":"reader"}],"ExpirationTTL":"1h"}"#);
+    let token: Value = serde_json::from_str(&token).unwrap();
+    let query = json!({"Name": "q", "Service": {"Service": "web"}}).to_string();
+    assert_eq!(ours.request("POST", "/v1/query", query.as_bytes()).unwrap().status, 200);
+    ours.put("/v1/kv/expiring?ttl=1h", "");
+    let [saved, exported] = ["saved", "exported"].map(|name| ca.path(name).display().to_string());
+    let _ = ours.output_of(&["snapshot", "save", &saved]);
+    let export = |flags: &[&str]| {
+        let mut command = std::process::Command::new(Program::ours().path());
+        command.args(["migrate", "export"]).args(flags).args([&saved, &exported]).output().unwrap()
+    };
+    assert!(String::from_utf8_lossy(&export(&[]).stderr).contains("the TTLs of keys"));
+    assert!(export(&["-partial"]).status.success());
+
+    // With the name of the lock's node, it does not remove that node after the restore.
+    let id = format!("-node-id={}", ours.get_json("/v1/agent/self")["Config"]["NodeID"].as_str().unwrap());
+    let theirs = Agent::server(consul, &["-node=c1", &id, &settings(ca)]);
+    eventually("the restore", TIMEOUT, || {
+        let response = theirs.request("PUT", "/v1/snapshot", &std::fs::read(&exported).unwrap())?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
+    });
+    let secret = token["SecretID"].as_str().unwrap();
+    for (path, field) in [
+        (&*format!("/v1/kv/held?token={secret}"), "/0/CreateIndex"),
+        (&format!("/v1/acl/token/self?token={secret}"), "/ExpirationTime"),
+        ("/v1/config/service-resolver/web", "/ConnectTimeout"),
+        ("/v1/config/proxy-defaults/global", "/Config"),
+        ("/v1/connect/intentions", "/0/Action"),
+        ("/v1/connect/ca/roots", "/ActiveRootID"),
+        ("/v1/session/node/c1?", "/0/Node"),
+        ("/v1/query", "/0/ID"),
+    ] {
+        let wanted = ours.get_json(path).pointer(field).cloned().unwrap_or_else(|| panic!("{path} lacks {field}"));
+        wait_for(&theirs, path, |found| found.pointer(field) == Some(&wanted));
+    }
+    wait_for(&theirs, "/v1/agent/connect/ca/leaf/web", |leaf| leaf["CertPEM"].is_string());
+    assert_eq!(theirs.request("PUT", "/v1/acl/bootstrap", b"").unwrap().status, 403);
+}
+
+#[test]
+fn faults_and_mistakes_in_each_phase_lose_nothing() {
+    let Some(consul) = Program::oracle() else { return };
+    let mut datacenter = Datacenter::start(consul, 3);
+    let mut client = datacenter.client("c1");
+    let session = create_session(&client, "");
+    client.put(&format!("/v1/kv/held?acquire={session}"), "first");
+
+    let mut new = datacenter.new_servers(3, MANAGEMENT);
+    complete(&new.servers[0], &["follow"]);
+    replace(&mut client, &Program::ours());
+    // The servers of Consul have a default token, which callers without a token must not get.
+    assert_eq!(new.servers[0].request("PUT", "/v1/kv/held", b"forged").unwrap().status, 403);
+    for path in ["/v1/kv/a?ttl=1h", "/v1/kv/a/?move-from=held", "/v1/snapshot"] {
+        assert!(client.request("PUT", path, b"").unwrap().text().contains("until the migration is switched"), "{path}");
+    }
+
+    wait_for_status(&client, |status| status["MovedClients"] == json!(["c1"]));
+    assert_refused(&client, &["abort"], "these agents depend on the new servers: c1");
+    replace(&mut client, &datacenter.consul);
+    assert!(complete(&new.servers[0], &["abort"]).contains("aborted"));
+    assert_refused(&new.servers[0], &["switch"], "was aborted");
+    client.put("/v1/kv/while-aborted", "");
+    complete(&new.servers[0], &["follow"]);
+    replace(&mut client, &Program::ours());
+
+    for cluster in [&mut datacenter.old, &mut new] {
+        let leader = cluster.leader();
+        cluster.servers[leader].kill();
+        eventually("a write", TIMEOUT, || put(client.address().port(8500), "/v1/kv/failover", "").ok_or(String::new()));
+        cluster.servers[leader].restart();
+    }
+
+    let direct = create_session(&datacenter.old.servers[datacenter.old.leader()], r#"{"Name":"direct"}"#);
+    eventually("a refusal", TIMEOUT, || match migrate(&client, &["switch"]) {
+        (true, output) => panic!("{output}"),
+        (false, output) if output.contains("the session \"direct\" belongs to Consul's server") => Ok(()),
+        (false, output) => Err(output),
+    });
+    client.put(&format!("/v1/session/destroy/{direct}"), "");
+
+    // Without Consul, the copy answers stale reads, and no write is acknowledged.
+    datacenter.old.servers.iter().for_each(|server| server.signal(Signal::SIGSTOP));
+    assert_eq!(client.get_json("/v1/kv/held?stale")[0]["Session"], *session);
+    assert!(client.request("PUT", "/v1/kv/lost", b"").unwrap().text().contains("unknown"));
+    datacenter.old.servers.iter().for_each(|server| server.signal(Signal::SIGCONT));
+
+    // The leader fails at some point of the switch.
+    let leader = new.leader();
+    std::thread::scope(|scope| {
+        scope.spawn(|| migrate(&client, &["switch"]));
+        put(client.address().port(8500), "/v1/kv/racing", "");
+        new.servers[leader].kill();
+    });
+    assert!(complete(&client, &["switch"]).contains("switched"));
+    datacenter.old.servers.clear();
+    new.servers.iter_mut().for_each(Agent::restart);
+    wait_for_status(&new.servers[0], |status| status["Phase"] == "switched");
+    for key in ["while-aborted", "failover"] {
+        wait_for(&client, &format!("/v1/kv/{key}"), |found| found[0]["Key"] == key);
+    }
+    assert_eq!(client.get_json("/v1/kv/held")[0]["Session"], *session);
+}
+
+#[test]
+fn nothing_is_copied_with_a_wrong_token_to_open_servers_or_over_other_data() {
+    let Some(consul) = Program::oracle() else { return };
+    let datacenter = Datacenter::start(consul, 1);
+    let expect = |agent: &Agent, path: &str, text: &str| {
+        eventually(text, TIMEOUT, || {
+            let answer = agent.request("GET", path, b"")?.text();
+            if answer.contains(text) { Ok(()) } else { Err(answer) }
+        });
+    };
+    let wrong = "11111111-2222-3333-4444-555555555555";
+    let refused = datacenter.new_servers(1, wrong);
+    expect(&refused.servers[0], "/v1/operator/migration", "it must be a management token");
+    assert_ne!(refused.servers[0].request("PUT", "/v1/acl/bootstrap", b"").unwrap().status, 200);
+    assert!(!refused.servers[0].log().contains(wrong));
+
+    let source = datacenter.source(MANAGEMENT);
+    let open = Agent::server(&Program::ours(), &["-node=open", &source]);
+    expect(&open, "/v1/operator/migration", "acl.enabled = true");
+    // Consul's server would use its own default token.
+    assert_eq!(open.request("GET", "/v1/acl/tokens", b"").unwrap().status, 401);
+    assert_eq!(open.request("PUT", "/v1/kv/a", b"").unwrap().status, 403);
+
+    let dir = tempfile::tempdir().unwrap();
+    let mut used = Agent::server(&Program::ours(), &["-node=used", &format!("-config-dir={}", dir.path().display())]);
+    used.put("/v1/kv/own", "");
+    std::fs::write(dir.path().join("migration.hcl"), source.trim_start_matches("-hcl=")).unwrap();
+    used.restart();
+    expect(&used, "/v1/operator/migration", "this cluster has its own data");
+    assert_eq!(used.get_json("/v1/kv/own")[0]["Key"], "own");
+}
+
+#[test]
+fn more_watchers_than_consul_accepts_connections_do_not_block_writes() {
+    let Some(consul) = Program::oracle() else { return };
+    let datacenter = Datacenter::start(consul, 1);
+    datacenter.old.servers[0].put("/v1/kv/watched", "old");
+    let new = datacenter.new_servers(1, MANAGEMENT);
+    let server = &new.servers[0];
+    complete(server, &["follow"]);
+    let path = format!("/v1/kv/watched?token={MANAGEMENT}");
+    let index = server.request("GET", &path, b"").unwrap().index();
+    // Each agent accepts 200 connections from one address.
+    let mut clients = [datacenter.client("c1"), datacenter.client("c2")];
+    clients.iter_mut().for_each(|client| replace(client, &Program::ours()));
+    let watch = |number: usize| {
+        let (address, path) = (clients[number % 2].address().port(8500), format!("{path}&raw&index={index}"));
+        move || http::request_within(TIMEOUT, address, "GET", &path, b"").map(|response| response.text())
+    };
+    let started = Instant::now();
+    let watchers: Vec<_> = (0..260).map(|number| std::thread::spawn(watch(number))).collect();
+    wait_for(&datacenter.old.servers[0], "/v1/agent/metrics", |metrics| {
+        let is_full = |it: &Value| {
+            it["Name"].as_str().unwrap().ends_with("queries_blocking") && it["Value"].as_f64() >= Some(90.0)
+        };
+        metrics["Gauges"].as_array().is_some_and(|all| all.iter().any(is_full))
+    });
+    server.put(&path, "new");
+    for watcher in watchers {
+        assert_eq!(watcher.join().unwrap().as_deref(), Ok("new"));
+    }
+    println!("260 watchers were answered after {:?}", started.elapsed());
+}
