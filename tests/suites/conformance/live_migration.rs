@@ -122,11 +122,13 @@ fn complete(agent: &Agent, arguments: &[&str]) -> String {
 }
 
 fn replace(agent: &mut Agent, program: &Program) {
+    let started = Instant::now();
     agent.restart_as(program);
     eventually("a write through the new program", TIMEOUT, || {
         let response = agent.request("PUT", "/v1/kv/replaced", b"")?;
         if response.status == 200 { Ok(()) } else { Err(response.text()) }
     });
+    println!("the agent was replaced in {:?}", started.elapsed());
 }
 
 fn put(address: SocketAddr, path: &str, body: &str) -> Option<Value> {
@@ -196,7 +198,8 @@ impl Load {
     }
 
     /// Waits until the contenders and the lookups have made progress.
-    fn advance(&self) {
+    fn advance(&self, step: &str) {
+        let started = Instant::now();
         for counter in [&self.acquisitions, &self.lookups] {
             let wanted = counter.load(Ordering::Relaxed) + 10;
             let faults = || format!("{:?}", self.faults.lock().unwrap());
@@ -204,6 +207,7 @@ impl Load {
                 (counter.load(Ordering::Relaxed) >= wanted).then_some(()).ok_or_else(faults)
             });
         }
+        println!("clients continued {:?} after: {step}", started.elapsed());
     }
 }
 
@@ -256,16 +260,16 @@ fn a_cluster_under_load_moves_with_its_locks_and_can_move_back() {
         let new = datacenter.new_servers(3, MANAGEMENT);
         complete(&new.servers[0], &["follow"]);
         replace(&mut clients[0], &Program::ours());
-        load.advance();
+        load.advance("one agent is moved");
         wait_for_status(&clients[0], |status| status["MovedClients"] == json!(["c1"]));
         assert_refused(&new.servers[0], &["switch"], "these agents still run Consul: c2");
         register_on_both_sides(&clients);
         replace(&mut clients[1], &Program::ours());
-        load.advance();
+        load.advance("both agents are moved");
         println!("{}", complete(&new.servers[0], &["switch"]));
-        load.advance();
+        load.advance("the switch");
         datacenter.old.servers.clear();
-        load.advance();
+        load.advance("the end of Consul");
         new
     });
     users.stop();

@@ -291,9 +291,9 @@ mod tests {
         assert!(step(&mut copy, MigrationStep::Switch { version: 1, source_index: 504 }));
         assert!(copy.reader().load().index_of(Source::Key(&"a".into())) > source.index());
         let watches = copy.reader().load().watches(Source::Key(&"own".into()));
-        assert!(!watches.has_fired(), "blocking queries wait again");
+        assert!(!watches.any_fired(), "blocking queries wait again");
         assert_eq!(run(&mut copy, &set("own")), Outcome::Bool(true));
-        assert!(watches.has_fired());
+        assert!(watches.any_fired());
         assert!(!follow(&mut copy, &source) && !step(&mut copy, MigrationStep::Abort), "the switch is final");
     }
 
