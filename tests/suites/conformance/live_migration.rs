@@ -149,7 +149,8 @@ struct Load {
 impl Load {
     fn repeat(&self, mut step: impl FnMut() -> Result<(), String>) {
         while !self.is_stopped.load(Ordering::Relaxed) {
-            self.faults.lock().unwrap().extend(step().err());
+            let fault = step().err();
+            self.faults.lock().unwrap().extend(fault);
             std::thread::sleep(Duration::from_millis(50));
         }
     }
@@ -201,7 +202,7 @@ impl Load {
     fn advance(&self, step: &str) {
         let started = Instant::now();
         for counter in [&self.acquisitions, &self.lookups] {
-            let wanted = counter.load(Ordering::Relaxed) + 10;
+            let wanted = counter.load(Ordering::Relaxed) + 30;
             let faults = || format!("{:?}", self.faults.lock().unwrap());
             eventually("progress", TIMEOUT, || {
                 (counter.load(Ordering::Relaxed) >= wanted).then_some(()).ok_or_else(faults)
