@@ -803,6 +803,30 @@ spec:
                     - Disabled
                     type: string
                 type: object
+              migration:
+                description: Running Consul whose data this new cluster takes over.
+                nullable: true
+                properties:
+                  addresses:
+                    description: |-
+                      HTTP addresses of its servers, such as `https://consul-server.consul.svc:8501`. HTTPS uses the certificates of
+                      `spec.tls`.
+                    items:
+                      type: string
+                    maxItems: 16
+                    minItems: 1
+                    type: array
+                  switch:
+                    default: false
+                    description: Takes the data over as soon as no client agent of Consul is left. This cannot be undone.
+                    type: boolean
+                  tlsServerName:
+                    description: Name in the certificates of its servers. Defaults to the host of each address.
+                    nullable: true
+                    type: string
+                required:
+                - addresses
+                type: object
               paused:
                 default: false
                 description: Pauses the management of the cluster. The status is still updated.
@@ -1407,6 +1431,28 @@ spec:
                     description: Number of callers from outside of the mesh in the last hour. If it is 0, `spec.mesh.plaintext` can be `Refused`.
                     format: int64
                     type: integer
+                type: object
+              migration:
+                description: Migration from Consul, while `spec.migration` is set.
+                nullable: true
+                properties:
+                  consulClients:
+                    default: 0
+                    description: Number of running client agents of Consul.
+                    format: int32
+                    type: integer
+                  consulServers:
+                    default: 0
+                    description: Number of running servers of Consul.
+                    format: int32
+                    type: integer
+                  message:
+                    description: Reason why the copy is outdated, or why the switch was refused.
+                    type: string
+                  phase:
+                    default: ''
+                    description: Waiting, Following, Aborted or Switched. Unknown if the servers do not respond.
+                    type: string
                 type: object
               observedGeneration:
                 default: 0

@@ -52,6 +52,8 @@ spec:
           imagePullPolicy: Never
           args: [agent, -server, -bootstrap-expect=3, -config-dir=/consul/config, -node=$(NAME), -advertise=$(IP)]
           env:
+            # For snapshots; the image has no /tmp.
+            - {name: TMPDIR, value: /consul/data}
             - {name: NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
           readinessProbe: {httpGet: {path: /v1/status/leader, port: 8500}, periodSeconds: 1}
