@@ -178,11 +178,11 @@ pub(crate) async fn follow_queues(lan: Pool) {
 
 /// Counts the membership events.
 pub(crate) async fn follow_members(lan: Pool) {
-    let mut events = lan.events();
-    let mut known: std::collections::BTreeMap<String, Status> = std::collections::BTreeMap::new();
+    let mut changes = lan.changes();
+    let mut known: std::collections::BTreeMap<Arc<str>, Status> = std::collections::BTreeMap::new();
     loop {
         for member in lan.members().iter() {
-            let before = known.insert(member.name.to_string(), member.status);
+            let before = known.insert(member.name.clone(), member.status);
             if before != Some(member.status) {
                 let name = match member.status {
                     Status::Alive => "serf.member.join",
@@ -194,10 +194,7 @@ pub(crate) async fn follow_members(lan: Pool) {
                 telemetry::count("serf.events", &[]);
             }
         }
-        // Missed events do not matter, because the members are always read completely.
-        if let Err(tokio::sync::broadcast::error::RecvError::Closed) = events.recv().await {
-            return;
-        }
+        changes.next().await;
     }
 }
 

@@ -137,18 +137,15 @@ fn write_first(path: &Path, keys: &[Vec<u8>]) -> Result<()> {
 pub(crate) fn flood(tasks: &Tasks, lan: &Pool, wan: &Pool, datacenter: &str) {
     let (lan, wan, datacenter) = (lan.clone(), wan.clone(), datacenter.to_owned());
     tasks.spawn(async move {
-        let mut events = lan.events();
+        let mut changes = lan.changes();
         loop {
             let missing = missing_in_wan(&lan.members(), &wan.members(), &datacenter);
             if !missing.is_empty() {
                 let (joined, failures) = wan.join(&missing).await;
                 tracing::debug!(target: "agent::gossip", joined, ?failures, "joined LAN servers to the WAN pool");
             }
-            // Missed events do not matter, because the members are always read completely.
-            let next = tokio::time::timeout(FLOOD_INTERVAL, events.recv()).await;
-            if matches!(next, Ok(Err(tokio::sync::broadcast::error::RecvError::Closed))) {
-                return;
-            }
+            // The timeout repeats failed joins.
+            let _ = tokio::time::timeout(FLOOD_INTERVAL, changes.next()).await;
         }
     });
 }

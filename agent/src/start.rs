@@ -301,15 +301,13 @@ fn watch_name(tasks: &Tasks, lan: &Pool) {
 fn follow_servers(tasks: &Tasks, lan: &Pool, directory: &Directory, datacenter: &str) {
     remember_servers(tasks, directory);
     let (lan, directory, datacenter) = (lan.clone(), directory.clone(), datacenter.to_owned());
-    let mut events = lan.events();
+    let mut changes = lan.changes();
     tasks.spawn(async move {
+        let mut members = lan.members();
         loop {
-            let known = member_tags::known_servers(&lan.members(), &datacenter, &directory.servers(), Instant::now());
+            let known = member_tags::known_servers(&members, &datacenter, &directory.servers(), Instant::now());
             directory.update_from_gossip(known);
-            // Missed events do not matter, because the members are always read completely.
-            if matches!(events.recv().await, Err(tokio::sync::broadcast::error::RecvError::Closed)) {
-                return;
-            }
+            members = changes.next().await;
         }
     });
 }

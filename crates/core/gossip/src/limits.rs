@@ -56,3 +56,7 @@ pub const RELAYS_MAX: usize = 1024;
 pub const STREAMS_MAX: usize = 256;
 /// Maximum number of direct notifications sent when a node returns at a new address.
 pub const REJOIN_NOTICES_MAX: usize = 128;
+/// Size of a pool above which a new node does not gossip the members that it has learned by joining.
+pub const QUIET_JOIN_MEMBERS: usize = 32;
+/// Delay of a timer from which this node considers itself stalled, and does not blame others for missing responses.
+pub const STALL_MIN: std::time::Duration = std::time::Duration::from_millis(500);

@@ -8,8 +8,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use gossip::{Member, Status};
+use rand::seq::SliceRandom as _;
 
+use super::changes::MemberChanges;
 use super::shared::Shared;
 
 /// Maximum number of addresses in the file.
@@ -18,6 +22,10 @@ const ADDRESSES_MAX: usize = 256;
 const FILE_BYTES_MAX: usize = 64 * 1024;
 /// Delay after a write, so that several members that join at once cause only one more write.
 const WRITE_PAUSE: Duration = Duration::from_millis(100);
+/// Number of peers that are asked at once. Each attempt exchanges the whole list of members.
+const BATCH: usize = 8;
+/// Delay before the next peers are asked, if none has responded.
+const BATCH_PAUSE: Duration = Duration::from_millis(200);
 /// Delay between rounds of join attempts.
 const ROUND_PAUSE: Duration = Duration::from_secs(3);
 
@@ -40,7 +48,7 @@ pub(super) async fn read(path: &Path) -> Vec<SocketAddr> {
 /// node that is killed shortly after joining has no other way to rejoin. Runs in a separate task, so that gossip never
 /// waits for the disk.
 pub(super) async fn persist(shared: Arc<Shared>, path: PathBuf, rejoins: bool) {
-    let mut events = shared.events.subscribe();
+    let mut changes = MemberChanges::new(shared.clone());
     let mut written = Arc::default();
     loop {
         let is_last = shared.stop.is_cancelled();
@@ -54,8 +62,7 @@ pub(super) async fn persist(shared: Arc<Shared>, path: PathBuf, rejoins: bool) {
         }
         let news = async {
             tokio::time::sleep(WRITE_PAUSE).await;
-            // Missed events also mean that members have changed.
-            let _ = events.recv().await;
+            changes.next().await;
         };
         tokio::select! {
             () = news => {}
@@ -92,13 +99,19 @@ fn write_now(path: &Path, members: &[Arc<Member>]) -> Result<(), (PathBuf, std::
 }
 
 /// Tries to join through the known peers until one responds.
-pub(super) async fn rejoin(shared: Arc<Shared>, known: Vec<SocketAddr>) {
+pub(super) async fn rejoin(shared: Arc<Shared>, mut known: Vec<SocketAddr>) {
     loop {
-        let attempts: Vec<_> = known.iter().map(|addr| shared.join(*addr)).collect();
-        for attempt in attempts {
-            if let Ok(Ok(())) = attempt.await {
-                return;
+        known.shuffle(&mut rand::rng());
+        let attempt = |(number, addr): (usize, SocketAddr)| {
+            let shared = &shared;
+            async move {
+                tokio::time::sleep(BATCH_PAUSE * (number / BATCH) as u32).await;
+                matches!(shared.join(addr).await, Ok(Ok(())))
             }
+        };
+        let attempts: FuturesUnordered<_> = known.iter().copied().enumerate().map(attempt).collect();
+        if attempts.any(std::future::ready).await {
+            return;
         }
         tokio::select! {
             () = shared.stop.cancelled() => return,

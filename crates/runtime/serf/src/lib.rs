@@ -3,9 +3,11 @@
 //! The crate `gossip` implements the protocol. `driver.rs` handles its datagrams and timers, `streams.rs` its TCP
 //! streams, and `known_peers.rs` stores the members for restarts. LAN and WAN are separate pools.
 
+mod changes;
 pub mod coordinates;
 pub mod discover;
 mod driver;
+mod event_log;
 pub mod join;
 pub mod keyring;
 pub mod keyring_file;
@@ -16,9 +18,9 @@ mod shared;
 mod streams;
 pub mod user_event;
 
-pub use ::gossip::{Coordinate, Member, PoolEvent, Status, Timing, UserEvent};
-
 pub use ::gossip::{Admission, QueryRequest, QueryResponses};
+pub use ::gossip::{Coordinate, Member, PoolEvent, Status, Timing, UserEvent};
+pub use changes::MemberChanges;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -193,6 +195,11 @@ impl Pool {
     /// after the snapshot that contains it.
     pub fn events(&self) -> broadcast::Receiver<PoolEvent> {
         self.0.shared.events.subscribe()
+    }
+
+    /// Returns a subscription for tasks that read all members after each change.
+    pub fn changes(&self) -> MemberChanges {
+        MemberChanges::new(self.0.shared.clone())
     }
 
     /// Joins through all addresses concurrently. Returns the number of successful joins, and the errors of the others.

@@ -15,6 +15,7 @@ use tokio::sync::{Notify, broadcast, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::event_log::EventLog;
 use super::{keyring_file, metrics};
 
 /// Maximum number of buffered events for a slow receiver.
@@ -40,6 +41,7 @@ pub(super) struct Inner {
     pub(super) core: GossipCore,
     /// Messages to be sent by the driver.
     outbox: Vec<Output>,
+    log: EventLog,
     joins: HashMap<StreamId, oneshot::Sender<Result<(), String>>>,
     questions: HashMap<QueryId, oneshot::Sender<QueryResponses>>,
     pub(super) leaves: Vec<oneshot::Sender<()>>,
@@ -52,6 +54,7 @@ impl Shared {
         let inner = Inner {
             core,
             outbox: Vec::new(),
+            log: EventLog::new(),
             joins: HashMap::new(),
             questions: HashMap::new(),
             leaves: Vec::new(),
@@ -105,7 +108,7 @@ impl Shared {
         for output in inner.core.drain() {
             match output {
                 Output::Event(event) => {
-                    log_event(&event);
+                    inner.log.log(&event);
                     // An error only means that there are no receivers.
                     drop(self.events.send(event));
                 }
@@ -179,6 +182,9 @@ impl Shared {
         let now = Time::from(self.origin.elapsed());
         let is_due = inner.core.next_deadline().is_some_and(|at| at <= now);
         let started = std::time::Instant::now();
+        if let Some(summary) = inner.log.advance(now) {
+            tracing::info!(target: "agent::serf", "serf: further events, which the level debug lists: {summary}");
+        }
         inner.core.on_timer(now);
         self.settle(&mut inner);
         let next = inner.core.next_deadline().map(|at| self.origin + at.as_duration());
@@ -194,20 +200,4 @@ impl Shared {
     pub(super) fn instant(&self, at: Time) -> Instant {
         self.origin + at.as_duration()
     }
-}
-
-/// Logs a membership change in Serf's wording, which log monitoring for Consul relies on.
-fn log_event(event: &PoolEvent) {
-    let (what, member) = match event {
-        PoolEvent::Join(member) => ("Join", member),
-        PoolEvent::Update(member) => ("Update", member),
-        PoolEvent::Leave(member) => ("Leave", member),
-        PoolEvent::Failed(member) => ("Failed", member),
-        PoolEvent::Reap(member) => ("Reap", member),
-        PoolEvent::Conflict { .. }
-        | PoolEvent::NameLost { .. }
-        | PoolEvent::Cloned { .. }
-        | PoolEvent::UserEvent(_) => return,
-    };
-    tracing::info!(target: "agent::serf", "serf: EventMember{what}: {} {}", member.name, member.addr.ip());
 }

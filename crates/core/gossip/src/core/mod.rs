@@ -37,7 +37,7 @@ use crate::coordinate::{Coordinate, Position};
 use crate::event_buffer::{EventBuffer, QueryBuffer};
 use crate::intents::RecentIntents;
 use crate::lamport::LamportClock;
-use crate::limits::{META_BYTES_MAX, QUERIES_MAX, QUERY_BYTES_MAX, USER_EVENT_BYTES_MAX};
+use crate::limits::{META_BYTES_MAX, QUERIES_MAX, QUERY_BYTES_MAX, STALL_MIN, USER_EVENT_BYTES_MAX};
 use crate::member::{Member, PoolEvent, Status};
 use crate::statistics::Statistics;
 use crate::time::Time;
@@ -355,7 +355,11 @@ impl GossipCore {
                 break;
             }
             self.timers.remove(&(at, timer.clone()));
+            // Responses may be waiting in the socket, or their senders may have stalled too.
+            let has_stalled = now - at >= STALL_MIN;
             match timer {
+                Timer::ProbeEnd(seq) if has_stalled => self.probe_abandoned(seq),
+                Timer::Suspicion(_) if has_stalled => self.arm(self.timing.suspicion_min(self.order.len()), timer),
                 Timer::Probe => self.probe_next(),
                 Timer::Gossip => self.gossip(),
                 Timer::PushPull => self.push_pull_random(),

@@ -127,6 +127,13 @@ impl GossipCore {
         self.on_suspect(&FailureReport { incarnation, node: probe.name.to_string(), from });
     }
 
+    /// Ends a probe without a verdict.
+    pub(super) fn probe_abandoned(&mut self, seq: u32) {
+        if self.probe.take_if(|probe| probe.seq == seq).is_some() {
+            self.awareness.increase(1);
+        }
+    }
+
     pub(super) fn stream_ping_answered(&mut self, seq: u32, answered: u32) {
         if let Some(probe) = self.probe.as_mut().filter(|probe| probe.seq == seq && seq == answered) {
             probe.stream_answered = true;

@@ -3,7 +3,8 @@
 
 use super::peer::Swim;
 use super::{GossipCore, Lifecycle, Output, StreamId, Timer};
-use crate::limits::STREAMS_MAX;
+use crate::broadcast::BroadcastQueue;
+use crate::limits::{QUIET_JOIN_MEMBERS, STREAMS_MAX};
 use crate::member::Status;
 use crate::time::Time;
 use crate::wire::stream::{Frame, NodeReport, NodeState, PushPull};
@@ -113,7 +114,13 @@ impl GossipCore {
                 if let StreamPurpose::Survey(to) = purpose {
                     return self.on_survey(stream, to, &state);
                 }
+                let is_news_to_nobody = self.peers.len() == 1 && state.nodes.len() > QUIET_JOIN_MEMBERS;
                 self.merge(&state, purpose == StreamPurpose::Join);
+                if is_news_to_nobody {
+                    // Otherwise each join would make the whole pool read all of its members several times.
+                    self.queues.swim = BroadcastQueue::default();
+                    self.announce_self();
+                }
                 if purpose == StreamPurpose::Join {
                     self.broadcast_join();
                     self.out.push(Output::Joined { stream, result: Ok(()) });

@@ -25,7 +25,6 @@ use server::leader::tombstones::TombstoneReaper;
 use server::request::{Action, Consistency, Request, RequestError, Write};
 use state::Command;
 use telemetry::{Counter, Timer};
-use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use self::unknown_nodes::UnknownNodes;
@@ -121,7 +120,7 @@ async fn run_tasks(context: &Arc<LeaderContext>) {
 }
 
 async fn lead(context: &LeaderContext) {
-    let mut events = context.lan.events();
+    let mut changes = context.lan.changes();
     context.raft.abandon_restores().await;
     // A new leader cannot confirm its leadership immediately. Wait, so that the one-time writes below do not fail.
     while context.raft.ready_to_read(Consistency::Default).await.is_err() {
@@ -150,11 +149,7 @@ async fn lead(context: &LeaderContext) {
             () = tokio::time::sleep_until(next_pass) => {
                 next_pass = members.reconcile(context).await;
             }
-            event = events.recv() => match event {
-                // Reconcile all members after any other event and after missed events.
-                Ok(_) | Err(RecvError::Lagged(_)) => next_pass = Instant::now(),
-                Err(RecvError::Closed) => return,
-            },
+            _ = changes.next() => next_pass = Instant::now(),
             // The restored state does not contain the current members.
             () = context.raft.restored() => next_pass = Instant::now(),
             _ = acl_due.tick() => ensure_acl(context).await,

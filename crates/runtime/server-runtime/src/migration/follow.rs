@@ -67,13 +67,10 @@ impl Server {
     fn report(&self, error: Option<RequestError>) {
         let text = error.map(|error| error.message).unwrap_or_default();
         let mut progress = lock(&self.migrator.progress);
-        if progress.last_error.is_empty() != text.is_empty() {
-            match text.is_empty() {
-                true => tracing::info!(target: "agent::migration", "the copy of Consul's state is up to date again"),
-                false => {
-                    tracing::warn!(target: "agent::migration", error = text, "failed to follow Consul, will retry")
-                }
-            }
+        if !text.is_empty() && progress.last_error.is_empty() {
+            tracing::warn!(target: "agent::migration", error = text, "failed to follow Consul, will retry");
+        } else if text.is_empty() && !progress.last_error.is_empty() {
+            tracing::info!(target: "agent::migration", "the copy of Consul's state is up to date again");
         }
         progress.last_error = text;
     }

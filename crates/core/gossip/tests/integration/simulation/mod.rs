@@ -2,6 +2,7 @@
 
 mod encrypted;
 mod names;
+mod overload;
 mod scale;
 mod world;
 
