@@ -42,7 +42,14 @@ pub fn from_a_stateful_set(environment: &Environment) -> Result<()> {
     };
     reaches("following", &|status| status["migration"]["phase"] == "Following" && status["phase"] == "Running")?;
     consul("moved-server-0", &["kv", "put", "during", "2"])?;
-    ensure!(consul("plain-server-0", &["kv", "get", "during"])?.trim() == "2");
+    let has = |pod: &str, key: &str, value: &str| {
+        wait_for(&format!("the key {key} in {pod}"), READY_MAX, || {
+            let found = consul(pod, &["kv", "get", key])?;
+            ensure!(found.trim() == value, "{found:?}");
+            Ok(Some(()))
+        })
+    };
+    has("plain-server-0", "during", "2")?;
 
     patch(json!({"migration": {"switch": true}}))?;
     reaches("a refusal", &|status| status["migration"].to_string().contains("still run Consul"))?;
@@ -57,7 +64,7 @@ pub fn from_a_stateful_set(environment: &Environment) -> Result<()> {
         status["migration"].is_null() && status["phase"] == "Running" && status["clientsReady"] == "3/3" && servers == 3
     })?;
     for (key, value) in [("before", "1"), ("during", "2")] {
-        ensure!(consul("moved-server-1", &["kv", "get", key])?.trim() == value);
+        has("moved-server-1", key, value)?;
     }
     kubectl.run(&["delete", "consulcluster", "moved", "--timeout=60s"]).map(drop)
 }

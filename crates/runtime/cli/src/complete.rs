@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn commands_and_flags_are_completed() {
-        assert_eq!(of("consul m"), ["maint", "members", "monitor"]);
+        assert_eq!(of("consul m"), ["maint", "members", "migrate", "monitor"]);
         assert_eq!(of("consul operator raft "), ["list-peers", "recover", "remove-peer", "repair", "transfer-leader"]);
         assert_eq!(of("consul operator raft"), ["raft"]);
         assert_eq!(of("consul -"), TOP_FLAGS);
@@ -162,7 +162,7 @@ mod tests {
                 of(nothing)
             );
         }
-        assert_eq!(candidates(COMMANDS, "consul mxyz", Some(8)), ["maint", "members", "monitor"]);
+        assert_eq!(candidates(COMMANDS, "consul mxyz", Some(8)), ["maint", "members", "migrate", "monitor"]);
         // A point inside a letter, or past the end.
         assert!(candidates(COMMANDS, "consul ü", Some(8)).is_empty() && candidates(COMMANDS, "", Some(99)).len() > 20);
     }
