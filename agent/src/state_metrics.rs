@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use model::Keyword as _;
 use model::{EntryKind, Key};
 use raft::node::RaftNode;
 use state::View;
@@ -48,7 +49,7 @@ fn of_view(view: &View, datacenter: &str) -> Vec<Gauge> {
     for (kind, count) in &usage.connect_service_instances {
         gauges.push(gauge("state.connect_instances", Some(kind), *count as f64));
     }
-    for kind in EntryKind::ALL {
+    for &kind in EntryKind::ALL {
         gauges.push(gauge("state.config_entries", Some(kind.as_str()), view.config_entries_of(kind).count() as f64));
     }
     if let Some((ca, root)) = view.mesh_ca().and_then(|ca| Some((ca, &ca.active_root()?.root_cert))) {

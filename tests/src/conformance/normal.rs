@@ -134,6 +134,12 @@ fn hide_decoder_details(text: String) -> String {
     const SYNTAX: [&str; 4] = ["EOF", "unexpected EOF", "invalid character", "invalid JSON"];
     let Some(end) = CONTEXTS.iter().find_map(|context| Some(text.find(context)? + context.len())) else { return text };
     let (context, reason) = text.split_at(end);
+    // Consul reads config entries with another library, which has other words.
+    let reason = reason.strip_prefix("1 error(s) decoding:\n\n* ").unwrap_or(reason);
+    let reason = reason.strip_prefix("error decoding ").unwrap_or(reason);
+    if reason.starts_with("cannot parse '") || reason.contains("' expected a map") {
+        return format!("{context}<wrong type>");
+    }
     let after_path = reason.split_once(": ").filter(|(path, _)| !path.contains(' ')).map_or(reason, |(_, rest)| rest);
     if SYNTAX.iter().any(|start| reason.starts_with(start)) {
         format!("{context}<invalid JSON>")

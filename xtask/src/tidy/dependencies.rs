@@ -183,7 +183,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("config", &["filter", "hcl", "lenient", "model"]),
     ("dns", &["model"]),
     ("operator-api", &["model"]),
-    ("state", &["model"]),
+    ("state", &["lenient", "model"]),
     ("base2histogram", &[]),
     ("bounded-cache", &[]),
     ("budget", &[]),
@@ -193,7 +193,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("hcl", &[]),
     ("jwt", &[]),
     ("lenient", &[]),
-    ("model", &[]),
+    ("model", &["lenient"]),
     ("stored-file", &[]),
 ];
 

@@ -45,13 +45,14 @@ pub fn read(input: impl Read) -> Result<Opened, ArchiveError> {
 ///
 /// # Errors
 /// Describes the invalid or unknown field.
-pub fn read_entry(json: &model::Json) -> Result<model::ConfigEntry, String> {
-    let parsed = config::read_entry(json).map_err(|error| error.to_string())?;
+pub fn read_entry(json: &model::Json) -> Result<model::ConfigEntry, Box<dyn std::error::Error + Send + Sync>> {
+    let parsed = config::read_entry(json)?;
     if !parsed.unknown_keys.is_empty() {
         let fields = parsed.unknown_keys.join(", ");
         return Err(format!(
             "unknown fields would be lost: {fields}; remove them in Consul, and save another snapshot"
-        ));
+        )
+        .into());
     }
     Ok(parsed.entry)
 }

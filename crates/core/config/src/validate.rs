@@ -459,7 +459,7 @@ fn recover_raft(reader: &mut Reader<'_>) -> Option<RaftRecovery> {
 fn gossip_encryption(reader: &mut Reader<'_>) -> GossipEncryption {
     let (main, others) = (reader.some_text("encrypt"), reader.text_list("encrypt_also"));
     let mut key_of = |setting: &'static str, text: &str| {
-        let key = model::decode_base64(text).and_then(|key| match key.len() {
+        let key = model::decode_base64(text).map_err(|error| error.to_string()).and_then(|key| match key.len() {
             16 | 24 | 32 => Ok(key),
             _ => Err("key size must be 16, 24 or 32 bytes".to_owned()),
         });

@@ -170,7 +170,7 @@ fn srv_group(zone: &Zone<'_>, row: &CheckServiceNode, ttl: u32) -> Option<Group>
 }
 
 fn weight(row: &CheckServiceNode) -> u16 {
-    let warns = row.checks.iter().any(|check| check.status == "warning");
+    let warns = row.checks.iter().any(|check| check.status == model::Status::Warning);
     let weight = if warns { row.service.weights.warning } else { row.service.weights.passing };
     weight.clamp(0, i64::from(u16::MAX)) as u16
 }

@@ -20,6 +20,9 @@ pub struct Decoder<'a> {
     node: &'a Node<'a>,
     parent: Option<(&'a Decoder<'a>, Step<'a>)>,
     on_ignored: &'a OnIgnored<'a>,
+    aliases: &'a [(&'a str, &'a str)],
+    is_weak: bool,
+    is_repeated: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -32,7 +35,31 @@ impl<'a> Decoder<'a> {
     /// Creates the decoder for a whole input.
     #[must_use]
     pub fn new(node: &'a Node<'a>, on_ignored: &'a OnIgnored<'a>) -> Self {
-        Self { node, parent: None, on_ignored }
+        Self { node, parent: None, on_ignored, aliases: &[], is_weak: false, is_repeated: false }
+    }
+
+    /// Adds the conversions with which Consul reads config entries and free-form configuration:
+    ///
+    /// - Numbers and booleans stand for strings, and numbers for booleans. A fraction is cut off, but never to zero.
+    /// - An empty string is zero, `false` or absent.
+    /// - A list of one stands for its value, and a list of objects for one object, which is how HCL writes blocks.
+    /// - Variants of enums match like names of fields.
+    /// - Of several spellings of a field, the first one that is set counts.
+    #[must_use]
+    pub fn weak(self) -> Self {
+        Self { is_weak: true, ..self }
+    }
+
+    /// Adds other names of fields, each with the name that it stands for in objects that have no such field.
+    #[must_use]
+    pub fn with_aliases(self, aliases: &'a [(&'a str, &'a str)]) -> Self {
+        Self { aliases, ..self }
+    }
+
+    /// Returns whether the value is ignored because another spelling of its field counts.
+    #[must_use]
+    pub fn is_repeated(&self) -> bool {
+        self.is_repeated
     }
 
     /// Returns the value as it was written.
@@ -98,53 +125,80 @@ impl<'a> Decoder<'a> {
     /// # Errors
     /// If the value is not an object.
     pub fn entries(&self) -> Result<impl Iterator<Item = Decoder<'_>>, Error> {
-        let pairs: &[(Cow<'_, str>, Node<'_>)] = match self.node {
-            Node::Map(pairs) => pairs,
+        let objects = match self.node {
             Node::Null => &[],
-            Node::List(items) if let ([Node::Map(pairs)], Some(_)) = (items.as_slice(), self.parent) => pairs,
-            _ => return Err(self.mismatch("an object")),
+            Node::List(items) if self.is_weak || (items.len() == 1 && self.parent.is_some()) => items.as_slice(),
+            single => std::slice::from_ref(single),
         };
-        Ok(pairs.iter().map(|(name, value)| self.child(Step::Name(name), value)))
+        if !objects.iter().all(|object| matches!(object, Node::Map(_))) {
+            return Err(self.mismatch("an object"));
+        }
+        Ok(objects.iter().flat_map(Node::pairs).map(|(name, value)| self.child(Step::Name(name), value)))
     }
 
-    /// Returns the fields of an object that are not `null`, each with the key that `known` pairs with its name. If a
-    /// key occurs twice, the last value counts.
-    ///
-    /// # Errors
-    /// If the value is not an object, or the caller refuses an unknown or repeated field.
-    pub fn fields<'k, K: PartialEq>(
-        &self,
-        known: &(impl Iterator<Item = (&'k str, K)> + Clone),
-    ) -> Result<Vec<(K, Decoder<'_>)>, Error> {
-        let mut fields: Vec<(K, Decoder<'_>)> = Vec::new();
+    /// Returns the fields of an object that are not `null`, each with its name in `known`.
+    pub(crate) fn fields(&self, known: &[&'static str]) -> Result<Vec<(&'static str, Decoder<'_>)>, Error> {
+        let mut fields: Vec<(&str, Decoder<'_>)> = Vec::new();
         for field in self.entries()? {
-            let exact = known.clone().find(|(name, _)| *name == field.name());
-            let Some((_, key)) = exact.or_else(|| known.clone().find(|(name, _)| same_name(name, field.name()))) else {
+            let alias = || self.aliases.iter().find(|(alias, _)| same_name(alias, field.name()));
+            let Some(name) = find_name(known, field.name()).or_else(|| find_name(known, alias()?.1)) else {
                 (self.on_ignored)(&field)?;
                 continue;
             };
-            match fields.iter_mut().find(|(other, _)| *other == key) {
-                _ if matches!(field.node, Node::Null) => {}
-                Some((_, earlier)) => (self.on_ignored)(&std::mem::replace(earlier, field))?,
-                None => fields.push((key, field)),
-            }
+            let ignored = match fields.iter_mut().find(|(other, _)| *other == name) {
+                _ if matches!(field.node, Node::Null) => continue,
+                Some((_, earlier)) if self.is_weak && earlier.node == field.node => continue,
+                Some((_, earlier)) if self.is_weak && earlier.node.is_set() => field,
+                Some((_, earlier)) => std::mem::replace(earlier, field),
+                None => {
+                    fields.push((name, field));
+                    continue;
+                }
+            };
+            (self.on_ignored)(&Decoder { is_repeated: true, ..ignored })?;
         }
         Ok(fields)
     }
 
-    pub(crate) fn text(&self) -> Result<&'a str, Error> {
+    /// Returns the value for a field that holds one string, number or boolean.
+    fn scalar(&self) -> &'a Node<'a> {
         match self.node {
-            Node::Text(text) => Ok(text),
-            Node::Null => Ok(""),
+            Node::List(items) if self.is_weak && items.len() == 1 => &items[0],
+            other => other,
+        }
+    }
+
+    pub(crate) fn is_absent(&self) -> bool {
+        match self.node {
+            Node::Text(text) => self.is_weak && text.is_empty(),
+            other => matches!(other, Node::Null),
+        }
+    }
+
+    /// Returns the name of the variant of an enum.
+    pub(crate) fn variant(&self, variants: &[&'static str]) -> Result<Cow<'a, str>, Error> {
+        let text = self.text()?;
+        Ok(find_name(variants, &text).filter(|_| self.is_weak).map_or(text, Cow::Borrowed))
+    }
+
+    pub(crate) fn text(&self) -> Result<Cow<'a, str>, Error> {
+        match self.scalar() {
+            Node::Text(text) => Ok(Cow::Borrowed(text)),
+            Node::Null => Ok("".into()),
+            Node::Number(number) if self.is_weak => Ok(number.to_string().into()),
+            Node::Bool(value) if self.is_weak => Ok(u8::from(*value).to_string().into()),
             _ => Err(self.mismatch("a string")),
         }
     }
 
     pub(crate) fn boolean(&self) -> Result<bool, Error> {
-        let value = match self.node {
+        let value = match self.scalar() {
             Node::Bool(value) => Some(*value),
             Node::Null => Some(false),
+            Node::Text(text) if self.is_weak && text.is_empty() => Some(false),
+            Node::Text(text) if self.is_weak => parse_bool(&text.to_ascii_lowercase()),
             Node::Text(text) => parse_bool(text),
+            number @ Node::Number(_) if self.is_weak => Some(number.is_set()),
             Node::Number(_) | Node::List(_) | Node::Map(_) => None,
         };
         value.ok_or_else(|| self.mismatch("true or false"))
@@ -158,15 +212,22 @@ impl<'a> Decoder<'a> {
     pub(crate) fn integer<T: TryFrom<i128> + std::fmt::Display>(&self, bounds: &(T, T)) -> Result<T, Error> {
         let exact = |float: f64| (float.fract() == 0.0 && float.abs() <= EXACT_FLOAT_MAX).then_some(float as i128);
         let number = self.number().ok_or_else(|| self.mismatch("a whole number"))?;
-        let whole = number.as_i128().or_else(|| number.as_f64().and_then(exact));
+        // A limit below one must not become zero, which is no limit.
+        let cut = |float: f64| if float > 0.0 { float.trunc().max(1.0) } else { float.trunc() };
+        let float = || number.as_f64().map(|float| if self.is_weak { cut(float) } else { float });
+        let whole = number.as_i128().or_else(|| float().and_then(exact));
         let outside = || self.error(format!("expected a whole number from {} to {}", bounds.0, bounds.1));
         whole.and_then(|whole| T::try_from(whole).ok()).ok_or_else(outside)
     }
 
     fn number(&self) -> Option<Number> {
-        match self.node {
+        match self.scalar() {
             Node::Number(number) => Some(number.clone()),
             Node::Null => Some(0.into()),
+            Node::Text(text) if self.is_weak && text.trim().is_empty() => Some(0.into()),
+            Node::Text(text) if self.is_weak => {
+                text.parse().ok().or_else(|| Number::from_f64(text.trim().parse().ok()?))
+            }
             Node::Text(text) => text.parse().ok(),
             Node::Bool(_) | Node::List(_) | Node::Map(_) => None,
         }
@@ -181,7 +242,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn child<'c>(&'c self, step: Step<'c>, node: &'c Node<'c>) -> Decoder<'c> {
-        Decoder { node, parent: Some((self, step)), on_ignored: self.on_ignored }
+        Decoder { node, parent: Some((self, step)), is_repeated: false, ..*self }
     }
 
     fn mismatch(&self, expected: &str) -> Error {
@@ -195,4 +256,9 @@ impl<'a> Decoder<'a> {
         };
         self.error(format!("expected {expected}, found {found}"))
     }
+}
+
+fn find_name(known: &[&'static str], name: &str) -> Option<&'static str> {
+    let exact = known.iter().find(|known| **known == name);
+    exact.or_else(|| known.iter().find(|known| same_name(known, name))).copied()
 }

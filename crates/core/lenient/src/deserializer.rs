@@ -47,7 +47,7 @@ impl<'de> Deserializer<'de> for Decoder<'_> {
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_str(self.text()?)
+        visitor.visit_str(&self.text()?)
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -55,7 +55,7 @@ impl<'de> Deserializer<'de> for Decoder<'_> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if matches!(self.node(), Node::Null) { visitor.visit_none() } else { visitor.visit_some(self) }
+        if self.is_absent() { visitor.visit_none() } else { visitor.visit_some(self) }
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
@@ -76,18 +76,18 @@ impl<'de> Deserializer<'de> for Decoder<'_> {
         names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let fields = self.fields(&names.iter().map(|name| (*name, *name)))?;
+        let fields = self.fields(names)?;
         visitor.visit_map(Entries { rest: fields.into_iter(), value: None })
     }
 
-    /// Decodes an enum without data from the exact name of a variant.
+    /// Decodes an enum without data from the name of a variant.
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &'static str,
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let variant = visitor.visit_enum(StrDeserializer::<Error>::new(self.text()?));
+        let variant = visitor.visit_enum(StrDeserializer::<Error>::new(&self.variant(variants)?));
         variant.map_err(|_| self.error(format!("expected one of {variants:?}")))
     }
 

@@ -5,6 +5,8 @@
 //! - Numbers and booleans may be strings.
 //! - `null` is an absent field, and the zero value elsewhere.
 //!
+//! [`Decoder::weak`] adds the conversions of config entries.
+//!
 //! No field is dropped silently: the caller gets each unknown or repeated one with its path. Errors name the path and
 //! never contain a string of the input, which may be a secret.
 //!
@@ -61,11 +63,24 @@ pub fn refuse(field: &Decoder<'_>) -> Result<(), Error> {
     Err(Error::Ignored(field.path()))
 }
 
-/// Returns whether two names are spellings of the same field.
+/// Skips an unknown or repeated field. Use it with [`decode`] for documents that Concord or Consul wrote.
+///
+/// # Errors
+/// Never fails.
+pub fn ignore(_: &Decoder<'_>) -> Result<(), Error> {
+    Ok(())
+}
+
+/// Returns whether two names are spellings of the same field. Like Consul, it takes the long s and the Kelvin sign for
+/// the letters that they fold to.
 #[must_use]
 pub fn same_name(one: &str, other: &str) -> bool {
-    fn letters(name: &str) -> impl Iterator<Item = u8> {
-        name.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
+    fn letters(name: &str) -> impl Iterator<Item = char> {
+        name.chars().filter(|letter| *letter != '_').map(|letter| match letter {
+            '\u{17f}' => 's',
+            '\u{212a}' => 'k',
+            other => other.to_ascii_lowercase(),
+        })
     }
     one == other || letters(one).eq(letters(other))
 }

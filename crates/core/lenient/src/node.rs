@@ -45,6 +45,23 @@ impl<'a> Node<'a> {
         first(text).or_else(repaired).map_err(|error| Error::Syntax(error.to_string()))
     }
 
+    /// Returns whether the value contains anything but `null`, `false`, zero and empty values.
+    #[must_use]
+    pub fn is_set(&self) -> bool {
+        match self {
+            Self::Null => false,
+            Self::Bool(value) => *value,
+            Self::Number(number) => number.as_f64() != Some(0.0),
+            Self::Text(text) => !text.is_empty(),
+            Self::List(items) => items.iter().any(Self::is_set),
+            Self::Map(pairs) => pairs.iter().any(|(_, value)| value.is_set()),
+        }
+    }
+
+    pub(crate) fn pairs(&self) -> &[(Cow<'a, str>, Self)] {
+        if let Self::Map(pairs) = self { pairs } else { &[] }
+    }
+
     fn into_owned(self) -> Node<'static> {
         let own = |text: Cow<'_, str>| Cow::Owned(text.into_owned());
         match self {

@@ -41,6 +41,19 @@ fn spellings_are_equivalent() {
 }
 
 #[test]
+fn weak_decoding_converts_values_and_merges_blocks() {
+    let input = json!([{"port": 0, "PORT": ["0.5"], "ServiceID": 7}, {"is_native": 1, "Sidecar": "", "Port": 9}]);
+    let repeated = RefCell::new(Vec::new());
+    let note = |field: &Decoder<'_>| {
+        repeated.borrow_mut().extend(field.is_repeated().then(|| field.path()));
+        Ok(())
+    };
+    let service: Service = Decoder::new(&Node::from(&input), &note).weak().decode().unwrap();
+    assert_eq!(service, Service { id: "7".to_owned(), port: 1, is_native: true, ..Service::default() });
+    assert_eq!(*repeated.borrow(), ["port", "Port"]);
+}
+
+#[test]
 fn free_form_values_stay_as_they_are() {
     let config = json!({"a_b": [{"C": "1"}], "d": null, "e": [1.5, -1, u64::MAX, true]});
     let input = json!({"config": config});

@@ -2,6 +2,7 @@
 //!
 //! Stored tokens and roles refer to policies and roles by ID only; the names are added when they are returned.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Blob, Json, Timestamp, Token};
@@ -20,7 +21,7 @@ pub const MANAGEMENT_POLICY_ID: &str = "00000000-0000-0000-0000-000000000001";
 pub const MANAGEMENT_POLICY_NAME: &str = "global-management";
 
 /// Reference to a policy or role.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AclLink {
     /// ID of the policy or role.
@@ -31,7 +32,7 @@ pub struct AclLink {
 }
 
 /// Service identity, which grants the permissions that a service needs.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceIdentity {
     /// Name of the service.
@@ -42,7 +43,7 @@ pub struct ServiceIdentity {
 }
 
 /// Node identity, which grants the permissions that an agent needs.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeIdentity {
     /// Name of the node.
@@ -52,7 +53,7 @@ pub struct NodeIdentity {
 }
 
 /// Templated policy: built-in rules for a given name.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TemplatedPolicy {
     /// Name of the template, such as `builtin/service`.
@@ -74,7 +75,7 @@ impl TemplatedPolicy {
 }
 
 /// Variables of a templated policy.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TemplateVariables {
     /// Name of the service or node.
@@ -82,7 +83,7 @@ pub struct TemplateVariables {
 }
 
 /// ACL token. Lists do not include the secret ID.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AclToken {
     /// Accessor ID: the public UUID of the token.
@@ -153,7 +154,7 @@ where
 }
 
 /// ACL policy.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AclPolicy {
     /// UUID.
@@ -177,7 +178,7 @@ pub struct AclPolicy {
 }
 
 /// ACL role: policies and identities shared by several tokens.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AclRole {
     /// UUID.
@@ -208,7 +209,7 @@ pub struct AclRole {
 }
 
 /// Binding rule: permissions for logins with an auth method.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AclBindingRule {
     /// UUID.
@@ -234,7 +235,7 @@ pub struct AclBindingRule {
 }
 
 /// Auth method: creates tokens for identities verified by an external system.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AclAuthMethod {
     /// Unique name.

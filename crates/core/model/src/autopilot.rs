@@ -3,19 +3,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::duration::{as_text, from_nanos_or_text};
 use crate::{NodeName, ServerId};
 
 /// Autopilot configuration, in the format of `/v1/operator/autopilot/configuration`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AutopilotConfig {
     /// Remove failed servers from the Raft configuration.
     pub cleanup_dead_servers: bool,
     /// Maximum time since the last contact with the leader before a server is unhealthy.
     #[serde(serialize_with = "as_text", deserialize_with = "from_nanos_or_text")]
+    #[schemars(with = "crate::Nanos")]
     pub last_contact_threshold: Duration,
     /// Maximum number of missing log entries before a server is unhealthy.
     pub max_trailing_logs: u64,
@@ -23,6 +25,7 @@ pub struct AutopilotConfig {
     pub min_quorum: u64,
     /// Time for which a new server must be healthy before it becomes a voter.
     #[serde(serialize_with = "as_text", deserialize_with = "from_nanos_or_text")]
+    #[schemars(with = "crate::Nanos")]
     pub server_stabilization_time: Duration,
     /// Name of the node metadata with a server's redundancy zone. One server per zone is a voter. Empty disables zones.
     pub redundancy_zone_tag: String,
@@ -69,7 +72,7 @@ impl AutopilotConfig {
 }
 
 /// Change of the autopilot configuration.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AutopilotChange {
     /// New configuration, which replaces the old one completely.
     pub config: AutopilotConfig,
@@ -81,7 +84,7 @@ pub struct AutopilotChange {
 }
 
 /// Health of a server, in the format of `/v1/operator/autopilot/health`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServerHealth {
     /// UUID of the server.
@@ -112,7 +115,7 @@ pub struct ServerHealth {
 }
 
 /// Health of all servers.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AutopilotHealth {
     /// True if all servers are healthy.
@@ -124,7 +127,7 @@ pub struct AutopilotHealth {
 }
 
 /// Server in the format of `/v1/operator/autopilot/state`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServerState {
     /// UUID of the server.
@@ -162,7 +165,7 @@ pub struct ServerState {
 }
 
 /// Autopilot state, in the format of `/v1/operator/autopilot/state`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AutopilotState {
     /// True if all servers are healthy.
@@ -183,7 +186,7 @@ pub struct AutopilotState {
 }
 
 /// Number of registered objects in a datacenter, in the format of `/v1/operator/usage`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceUsage {
     /// Number of nodes.

@@ -1,120 +1,148 @@
 //! Central configuration: config entries that add to the settings of proxies and gateways.
 
-use serde_json::{Map, json};
+use serde::Serialize;
+use serde_json::Map;
 
-use crate::Json;
+use crate::entry::{InstanceLimits, MutualTlsMode, ProxyDefaults, ServiceDefaults, UpstreamDefaults, UpstreamOverride};
+use crate::field::is_default;
+use crate::opaque::setting;
+use crate::{EnvoyExtension, FreeForm, Json, ProxySettings, Upstream, same_name};
 
-type Fields = Map<String, Json>;
-
-/// Fields of `service-defaults` that become values of the proxy's `Config`, with their names there.
-const INBOUND: [(&str, &str); 6] = [
-    ("MaxRequestHeadersKB", "max_request_headers_kb"),
-    ("Protocol", "protocol"),
-    ("MaxInboundConnections", "max_inbound_connections"),
-    ("LocalConnectTimeoutMs", "local_connect_timeout_ms"),
-    ("LocalRequestTimeoutMs", "local_request_timeout_ms"),
-    ("BalanceInboundConnections", "balance_inbound_connections"),
-];
-
-/// Fields of `UpstreamConfig` that become values of the upstream's `Config`, with their names there.
-const OUTBOUND: [(&str, &str); 8] = [
-    ("Protocol", "protocol"),
-    ("ConnectTimeoutMs", "connect_timeout_ms"),
-    ("Limits", "limits"),
-    ("PassiveHealthCheck", "passive_health_check"),
-    ("MeshGateway", "mesh_gateway"),
-    ("BalanceOutboundConnections", "balance_outbound_connections"),
-    ("EnvoyListenerJSON", "envoy_listener_json"),
-    ("EnvoyClusterJSON", "envoy_cluster_json"),
-];
+/// Settings of a proxy, merged with central configuration.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct MergedProxy {
+    /// Settings that a registration can also have.
+    pub proxy: ProxySettings,
+    /// Limits on the rate of requests.
+    pub rate_limits: InstanceLimits,
+    /// Treatment of callers without a certificate.
+    pub mutual_tls_mode: Option<MutualTlsMode>,
+}
 
 /// Returns proxy settings with the additions of the `service-defaults` entry of the service, and then those of
 /// `proxy-defaults`. Settings of the instance itself take precedence.
 #[must_use]
-pub fn merge_central_config(proxy: &Json, service: Option<&Fields>, global: Option<&Fields>) -> Json {
-    let mut proxy = proxy.as_object().cloned().unwrap_or_default();
-    let mut config = global.and_then(|global| global.get("Config")?.as_object().cloned()).unwrap_or_default();
-    config.extend(service.into_iter().flat_map(|service| renamed(service, &INBOUND)));
-    config.extend(object(&proxy, "Config"));
-    if !config.is_empty() {
-        config.sort_keys();
-        proxy.insert("Config".to_owned(), Json::Object(config));
+pub fn merge_central_config(own: &ProxySettings, service: &ServiceDefaults, global: &ProxyDefaults) -> MergedProxy {
+    let ServiceDefaults {
+        protocol,
+        mode,
+        transparent_proxy,
+        mutual_tls_mode,
+        mesh_gateway,
+        expose,
+        upstream_config,
+        max_inbound_connections,
+        local_connect_timeout_ms,
+        local_request_timeout_ms,
+        balance_inbound_connections,
+        rate_limits,
+        envoy_extensions,
+        max_request_headers_kb,
+        // These are for callers of the service, and part of its discovery chain.
+        external_sni: _,
+        meta: _,
+        // Listed in `protection::support`.
+        destination: _,
+    } = service;
+    let mut proxy = own.clone();
+    let mut config = global.config.to_map();
+    put(&mut config, "max_request_headers_kb", &max_request_headers_kb.unwrap_or_default());
+    put(&mut config, "protocol", protocol);
+    put(&mut config, "max_inbound_connections", max_inbound_connections);
+    put(&mut config, "local_connect_timeout_ms", local_connect_timeout_ms);
+    put(&mut config, "local_request_timeout_ms", local_request_timeout_ms);
+    put(&mut config, "balance_inbound_connections", balance_inbound_connections);
+    config.extend(own.config.to_map());
+    config.sort_keys();
+    proxy.config = config.into();
+    if let Some(mode) = mode.or(global.mode).filter(|_| own.mode.is_empty()) {
+        proxy.mode = mode.into();
     }
-    for field in ["MeshGateway", "Expose", "AccessLogs", "RateLimits", "TransparentProxy", "MutualTLSMode"] {
-        let set = |fields: &Fields| fields.get(field).filter(|value| !is_empty(value)).cloned();
-        let found = set(&proxy).or_else(|| set(service?)).or_else(|| set(global?));
-        proxy.extend(found.map(|found| (field.to_owned(), found)));
-    }
+    proxy.mesh_gateway = first_set([&own.mesh_gateway, mesh_gateway, &global.mesh_gateway]);
+    proxy.expose = first_set([&own.expose, expose, &global.expose]);
+    proxy.transparent_proxy = first_set([&own.transparent_proxy, transparent_proxy, &global.transparent_proxy]);
+    proxy.access_logs = first_set([&own.access_logs, &global.access_logs]);
     // Extensions add up, so that a service cannot remove those of the whole mesh.
-    let mut extensions: Vec<Json> = Vec::new();
-    for fields in [global, service, Some(&proxy)].into_iter().flatten() {
-        let own = fields.get("EnvoyExtensions").and_then(Json::as_array).into_iter().flatten();
-        let new: Vec<Json> = own.filter(|extension| !extensions.contains(extension)).cloned().collect();
+    let mut extensions: Vec<EnvoyExtension> = Vec::new();
+    for level in [&global.envoy_extensions, envoy_extensions, &own.envoy_extensions] {
+        let new: Vec<_> = level.iter().filter(|extension| !extensions.contains(extension)).cloned().collect();
         extensions.extend(new);
     }
-    if !extensions.is_empty() {
-        proxy.insert("EnvoyExtensions".to_owned(), extensions.into());
+    proxy.envoy_extensions = extensions;
+    if let Some(defaults) = upstream_config {
+        proxy.upstreams.iter_mut().for_each(|upstream| merge_upstream(upstream, defaults));
     }
-    if let Some(defaults) = service.and_then(|service| service.get("UpstreamConfig")) {
-        for upstream in proxy.get_mut("Upstreams").and_then(Json::as_array_mut).into_iter().flatten() {
-            merge_upstream(upstream, defaults);
-        }
-    }
-    Json::Object(proxy)
-}
-
-fn merge_upstream(upstream: &mut Json, defaults: &Json) {
-    let Some(upstream) = upstream.as_object_mut() else { return };
-    let name = upstream.get("DestinationName").and_then(Json::as_str).unwrap_or_default().to_owned();
-    let overrides = defaults.get("Overrides").and_then(Json::as_array).into_iter().flatten();
-    let own = overrides.filter(|own| own["Name"].as_str().is_some_and(|own| crate::same_name(own, &name)));
-    let peer = upstream.get("DestinationPeer").and_then(Json::as_str).unwrap_or_default();
-    let own = own.filter(|own| own["Peer"].as_str().is_none_or(|own| own.is_empty() || own == peer));
-    let mut config = Map::new();
-    for fields in defaults.get("Defaults").into_iter().chain(own).filter_map(Json::as_object) {
-        config.extend(renamed(fields, &OUTBOUND));
-    }
-    let own = object(upstream, "Config");
-    // The upstream may spell a name in another way.
-    config.retain(|name, _| crate::opaque::setting(upstream.get("Config").unwrap_or(&Json::Null), name).is_null());
-    config.extend(own);
-    if !config.is_empty() {
-        upstream.insert("Config".to_owned(), Json::Object(config));
+    MergedProxy {
+        proxy,
+        rate_limits: rate_limits.as_ref().map(|limits| limits.instance_level.clone()).unwrap_or_default(),
+        mutual_tls_mode: mutual_tls_mode.or(global.mutual_tls_mode),
     }
 }
 
-/// Returns the `RequestHeaders` and `ResponseHeaders` of two splits that apply one after the other; null for none.
+/// Returns the `Config` of an upstream, also of one that the proxy's registration does not list.
 #[must_use]
-pub fn merge_header_changes(first: &Json, second: &Json) -> Json {
-    let mut merged = Json::Null;
-    for (split, field) in [first, second].into_iter().flat_map(|it| [(it, "RequestHeaders"), (it, "ResponseHeaders")]) {
-        for (way, headers) in split[field].as_object().into_iter().flatten() {
-            match (&mut merged[field][way], headers.clone()) {
-                (Json::Array(all), Json::Array(more)) => all.extend(more),
-                (Json::Object(all), Json::Object(more)) => all.extend(more),
-                (empty, headers) => *empty = headers,
-            }
-        }
+pub fn upstream_config(proxy: &ProxySettings, service: &ServiceDefaults, name: &str) -> FreeForm {
+    let own = proxy.upstreams.iter().find(|upstream| same_name(&upstream.destination_name, name));
+    let config = own.map(|upstream| upstream.config.clone()).unwrap_or_default();
+    let mut upstream = Upstream { destination_name: name.to_owned(), config, ..Upstream::default() };
+    if let Some(defaults) = &service.upstream_config {
+        merge_upstream(&mut upstream, defaults);
     }
-    merged
+    upstream.config
 }
 
-fn renamed<'a>(fields: &'a Fields, names: &'a [(&str, &str)]) -> impl Iterator<Item = (String, Json)> + 'a {
-    let set = |name: &str| fields.get(name).filter(|value| !is_empty(value)).cloned();
-    names.iter().filter_map(move |(name, new_name)| Some(((*new_name).to_owned(), set(name)?)))
+fn merge_upstream(upstream: &mut Upstream, UpstreamDefaults { overrides, defaults }: &UpstreamDefaults) {
+    let applies = |it: &&UpstreamOverride| {
+        same_name(&it.name, &upstream.destination_name) && (it.peer.is_empty() || it.peer == upstream.destination_peer)
+    };
+    let mut config = Map::new();
+    for settings in defaults.iter().chain(overrides.iter().filter(applies)) {
+        let UpstreamOverride {
+            name: _,
+            peer: _,
+            envoy_listener_json,
+            envoy_cluster_json,
+            protocol,
+            connect_timeout_ms,
+            limits,
+            passive_health_check,
+            mesh_gateway,
+            balance_outbound_connections,
+        } = settings;
+        put(&mut config, "protocol", protocol);
+        put(&mut config, "connect_timeout_ms", connect_timeout_ms);
+        put(&mut config, "limits", limits);
+        put(&mut config, "passive_health_check", passive_health_check);
+        put(&mut config, "mesh_gateway", mesh_gateway);
+        put(&mut config, "balance_outbound_connections", balance_outbound_connections);
+        put(&mut config, "envoy_listener_json", envoy_listener_json);
+        put(&mut config, "envoy_cluster_json", envoy_cluster_json);
+    }
+    // The upstream may spell a name in another way.
+    config.retain(|name, _| setting(&upstream.config, name).is_null());
+    config.extend(upstream.config.to_map());
+    if !config.is_empty() {
+        upstream.config = config.into();
+    }
 }
 
-fn object(fields: &Fields, name: &str) -> Fields {
-    fields.get(name).and_then(Json::as_object).cloned().unwrap_or_default()
+/// Sets a key of a free-form configuration, unless the value is the default.
+fn put<T: Serialize + Default + PartialEq>(config: &mut Map<String, Json>, key: &str, value: &T) {
+    if !is_default(value) {
+        config.insert(key.to_owned(), serde_json::to_value(value).unwrap_or_default());
+    }
 }
 
-fn is_empty(value: &Json) -> bool {
-    value.is_null() || *value == json!({}) || *value == json!([]) || *value == json!("") || *value == json!(0)
+fn first_set<T: Clone + Default + PartialEq, const N: usize>(levels: [&T; N]) -> T {
+    levels.into_iter().find(|value| !is_default(*value)).cloned().unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::opaque::decode;
 
     #[test]
     fn the_closest_setting_applies() {
@@ -130,16 +158,17 @@ mod tests {
             },
         });
         let global = json!({"Config": {"protocol": "tcp", "x": 1}, "MeshGateway": {"Mode": "remote"}});
-        let merged = merge_central_config(&proxy, service.as_object(), global.as_object());
+        let merged =
+            merge_central_config(&decode(&proxy).unwrap(), &decode(&service).unwrap(), &decode(&global).unwrap());
+        let limits = json!({"MaxConnections": 3, "MaxPendingRequests": null, "MaxConcurrentRequests": null});
         let expected = json!({
             "Config": {"bind_port": 1, "max_inbound_connections": 9, "protocol": "http", "x": 1},
             "Upstreams": [
-                {"DestinationName": "db", "Config": {"connect_timeout_ms": 7, "limits": {"MaxConnections": 3}}},
-                {"DestinationName": "api", "Config": {"connect_timeout_ms": 6, "limits": {"MaxConnections": 3}}},
+                {"DestinationName": "db", "Config": {"connect_timeout_ms": 7, "limits": limits}},
+                {"DestinationName": "api", "Config": {"connect_timeout_ms": 6, "limits": limits}},
             ],
             "MeshGateway": {"Mode": "local"},
         });
-        assert_eq!(merged, expected);
-        assert_eq!(merge_central_config(&Json::Null, None, None), json!({}));
+        assert_eq!(merged.proxy, decode(&expected).unwrap());
     }
 }

@@ -1,28 +1,30 @@
 //! Health checks in the catalog.
 
-use std::fmt;
+use std::collections::BTreeMap;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::service::null_as_default;
-use crate::{CheckId, Json, NodeName, ServiceId, ServiceName};
+use crate::field::{is_default, keywords, null_as_default, shared_default};
+use crate::{CheckId, Keyword as _, Nanos, NodeName, Open, ServiceId, ServiceName, Sparse};
 
 /// ID of the check that mirrors a node's status in the gossip pool.
 pub const SERF_CHECK_ID: &str = "serfHealth";
 /// Name of the check [`SERF_CHECK_ID`].
 pub const SERF_CHECK_NAME: &str = "Serf Health Status";
 
-/// Status reported by a check. The catalog itself accepts any text, as in Consul.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Status {
-    /// The service or node is healthy.
-    Passing,
-    /// The service is usable, but needs attention.
-    Warning,
-    /// The service or node is not usable.
-    Critical,
+keywords! {
+    /// Status reported by a check. The catalog itself accepts any text, as in Consul.
+    Status {
+        /// The service or node is healthy.
+        Passing = "passing",
+        /// The service is usable, but needs attention.
+        Warning = "warning",
+        /// The service or node is not usable.
+        Critical = "critical",
+    }
 }
 
 /// Error for an unknown check status.
@@ -30,41 +32,123 @@ pub enum Status {
 #[error("unknown check status {0:?}; use passing, warning or critical")]
 pub struct UnknownStatus(pub String);
 
-impl Status {
-    /// Returns the text used in the API.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Passing => "passing",
-            Self::Warning => "warning",
-            Self::Critical => "critical",
-        }
-    }
-}
-
-impl fmt::Display for Status {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
 impl FromStr for Status {
     type Err = UnknownStatus;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text {
-            "passing" => Ok(Self::Passing),
-            "warning" => Ok(Self::Warning),
-            "critical" => Ok(Self::Critical),
-            _ => Err(UnknownStatus(text.to_owned())),
-        }
+        Self::ALL.iter().copied().find(|status| status.as_str() == text).ok_or_else(|| UnknownStatus(text.to_owned()))
     }
 }
 
-/// Definition of a check, stored as given; `{}` if unknown.
-pub type CheckDefinition = Json;
+/// Definition of a check in the catalog. The servers store it, but do not run the check.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CheckDefinition {
+    /// Interval between runs.
+    #[serde(skip_serializing_if = "is_default", serialize_with = "Nanos::as_text")]
+    pub interval: Nanos,
+    /// Maximum size of the output, in bytes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub output_max_size: u64,
+    /// Timeout of one run.
+    #[serde(skip_serializing_if = "is_default", serialize_with = "Nanos::as_text")]
+    pub timeout: Nanos,
+    /// Time in critical state after which the service is deregistered.
+    #[serde(skip_serializing_if = "is_default", serialize_with = "Nanos::as_text")]
+    pub deregister_critical_service_after: Nanos,
+    /// URL of an HTTP check.
+    #[serde(rename = "HTTP", skip_serializing_if = "is_default")]
+    pub http: String,
+    /// Expected server name in the certificate.
+    #[serde(rename = "TLSServerName", skip_serializing_if = "is_default")]
+    pub tls_server_name: String,
+    /// Do not verify certificates.
+    #[serde(rename = "TLSSkipVerify", skip_serializing_if = "is_default")]
+    pub tls_skip_verify: bool,
+    /// Headers to send.
+    #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
+    pub header: BTreeMap<String, Vec<String>>,
+    /// HTTP method.
+    #[serde(skip_serializing_if = "is_default")]
+    pub method: String,
+    /// Body to send.
+    #[serde(skip_serializing_if = "is_default")]
+    pub body: String,
+    /// Treat a redirect as the result.
+    #[serde(skip_serializing_if = "is_default")]
+    pub disable_redirects: bool,
+    /// `host:port` of a TCP check.
+    #[serde(rename = "TCP", skip_serializing_if = "is_default")]
+    pub tcp: String,
+    /// Use TLS for the TCP check.
+    #[serde(rename = "TCPUseTLS", skip_serializing_if = "is_default")]
+    pub tcp_use_tls: bool,
+    /// `host:port` of a UDP check.
+    #[serde(rename = "UDP", skip_serializing_if = "is_default")]
+    pub udp: String,
+    /// Command and arguments of a script check.
+    #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
+    pub script_args: Vec<String>,
+    /// Docker container in which the script runs.
+    #[serde(rename = "DockerContainerID", skip_serializing_if = "is_default")]
+    pub docker_container_id: String,
+    /// Shell in the container.
+    #[serde(skip_serializing_if = "is_default")]
+    pub shell: String,
+    /// `host:port/service` of a gRPC check.
+    #[serde(rename = "GRPC", skip_serializing_if = "is_default")]
+    pub grpc: String,
+    /// Use TLS for the gRPC check.
+    #[serde(rename = "GRPCUseTLS", skip_serializing_if = "is_default")]
+    pub grpc_use_tls: bool,
+    /// `host:port` of an HTTP/2 check.
+    #[serde(rename = "H2PING", skip_serializing_if = "is_default")]
+    pub h2ping: String,
+    /// Use TLS for the HTTP/2 check.
+    #[serde(rename = "H2PingUseTLS", skip_serializing_if = "is_default")]
+    pub h2ping_use_tls: bool,
+    /// Name of an operating system service.
+    #[serde(rename = "OSService", skip_serializing_if = "is_default")]
+    pub os_service: String,
+    /// Name of the session whose existence the check mirrors.
+    #[serde(skip_serializing_if = "is_default")]
+    pub session_name: String,
+    /// Node whose health an alias check mirrors.
+    #[serde(skip_serializing_if = "is_default")]
+    pub alias_node: String,
+    /// Service instance whose health an alias check mirrors.
+    #[serde(skip_serializing_if = "is_default")]
+    pub alias_service: String,
+    /// Time after which a check without an update becomes critical.
+    #[serde(rename = "TTL", skip_serializing_if = "is_default")]
+    pub ttl: Nanos,
+}
+
+shared_default!(CheckDefinition);
+
+impl CheckDefinition {
+    /// Returns the type of the check; empty if the definition describes none.
+    fn kind(&self) -> &'static str {
+        let runs = self.interval.0 != 0;
+        let has = |target: &str| runs && !target.is_empty();
+        let has_script = runs && !self.script_args.is_empty();
+        let kinds = [
+            ("grpc", has(&self.grpc)),
+            ("http", has(&self.http)),
+            ("ttl", self.ttl.0 != 0),
+            ("tcp", has(&self.tcp)),
+            ("udp", has(&self.udp)),
+            ("h2ping", has(&self.h2ping)),
+            ("os_service", has(&self.os_service)),
+            ("alias", !self.alias_node.is_empty() || !self.alias_service.is_empty()),
+            ("docker", has_script && has(&self.docker_container_id)),
+            ("script", has_script),
+        ];
+        kinds.into_iter().find(|(_, applies)| *applies).map_or("", |(kind, _)| kind)
+    }
+}
 
 /// Health check, in the format of `/v1/health/node/:node`.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HealthCheck {
     /// Node that the check belongs to.
@@ -75,7 +159,7 @@ pub struct HealthCheck {
     /// Human-readable name.
     pub name: String,
     /// `passing`, `warning` or `critical`. Any other text is stored, and counts as neither passing nor critical.
-    pub status: String,
+    pub status: Open<Status>,
     /// Human-readable description from the definition.
     pub notes: String,
     /// Output of the last run.
@@ -94,35 +178,13 @@ pub struct HealthCheck {
     /// Port of the proxy listener that exposes the service for an HTTP or gRPC check; 0 for none.
     pub exposed_port: i64,
     /// Configuration of the check.
-    pub definition: CheckDefinition,
+    pub definition: Sparse<CheckDefinition>,
     /// Name of the peering from which the check was imported; empty for local checks.
     pub peer_name: String,
     /// Raft index of the creation.
     pub create_index: u64,
     /// Raft index of the last change.
     pub modify_index: u64,
-}
-
-impl Default for HealthCheck {
-    fn default() -> Self {
-        Self {
-            node: NodeName::default(),
-            check_id: CheckId::default(),
-            name: String::new(),
-            status: String::new(),
-            notes: String::new(),
-            output: String::new(),
-            service_id: ServiceId::default(),
-            service_name: ServiceName::default(),
-            service_tags: Vec::new(),
-            kind: String::new(),
-            exposed_port: 0,
-            definition: serde_json::json!({}),
-            peer_name: String::new(),
-            create_index: 0,
-            modify_index: 0,
-        }
-    }
 }
 
 impl Serialize for HealthCheck {
@@ -155,16 +217,24 @@ impl Serialize for HealthCheck {
 }
 
 impl HealthCheck {
+    /// Completes a check that a client sent to the catalog, and removes what only peerings may set.
+    pub fn accept_from_client(&mut self) {
+        if self.kind.is_empty() {
+            self.definition.kind().clone_into(&mut self.kind);
+        }
+        self.peer_name.clear();
+    }
+
     /// Returns whether the check is critical, which excludes the instance from all results.
     #[must_use]
     pub fn is_critical(&self) -> bool {
-        self.status == "critical"
+        self.status == Status::Critical
     }
 
     /// Returns whether the check is passing.
     #[must_use]
     pub fn is_passing(&self) -> bool {
-        self.status == "passing"
+        self.status == Status::Passing
     }
 
     /// Returns whether both are equal except for their indexes.

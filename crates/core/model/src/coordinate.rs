@@ -1,11 +1,12 @@
 //! Network coordinates (Vivaldi with height and adjustment), as used by Serf.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::NodeName;
 
 /// Network coordinate. The distance between two coordinates is the estimated round-trip time in seconds.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Coordinate {
     /// Eight components, in seconds.
@@ -71,7 +72,7 @@ impl Default for Coordinate {
 }
 
 /// Coordinate of a node, in the format of `/v1/coordinate/nodes`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeCoordinate {
     /// Node name.
@@ -83,7 +84,7 @@ pub struct NodeCoordinate {
 }
 
 /// Servers of a datacenter with their coordinates, in the format of `/v1/coordinate/datacenters`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DatacenterCoordinates {
     /// Datacenter.

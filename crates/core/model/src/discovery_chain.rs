@@ -3,22 +3,42 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-use crate::Json;
+use crate::entry::{FailoverPolicy, LoadBalancer, LocalityPreference, Route, Subset, TrafficChanges};
+use crate::field::is_default;
+use crate::{Decimal, MeshGatewayConfig, TextMap};
+
+/// Response of `/v1/discovery-chain/:service`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ChainResponse {
+    /// The chain.
+    pub chain: DiscoveryChain,
+}
 
 /// A compiled chain. Nodes and targets are found by ID.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DiscoveryChain {
     /// Name of the service that the chain is for.
     pub service_name: String,
+    /// Namespace; always `default`.
+    pub namespace: String,
     /// Datacenter that it was compiled for.
     pub datacenter: String,
+    /// Digest of the caller's overrides; empty when they change nothing.
+    #[serde(skip_serializing_if = "is_default")]
+    pub customization_hash: String,
+    /// No config entry routes or resolves the service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub default: bool,
     /// `tcp`, `http`, `http2` or `grpc`.
     pub protocol: String,
-    /// Digest of the caller's overrides; empty when they change nothing.
-    pub customization_hash: String,
+    /// Metadata of the `service-defaults` entry.
+    #[serde(skip_serializing_if = "is_default")]
+    pub service_meta: TextMap,
     /// ID of the first node.
     pub start_node: String,
     /// Nodes by ID.
@@ -27,80 +47,114 @@ pub struct DiscoveryChain {
     pub targets: BTreeMap<String, ChainTarget>,
 }
 
-/// A router, splitter or resolver. One of the first three fields is set.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+/// A router, splitter or resolver. One of `routes`, `splits` and `resolver` is set.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ChainNode {
+    /// `router`, `splitter` or `resolver`.
+    #[serde(rename = "Type")]
+    pub kind: String,
+    /// ID without the type.
+    pub name: String,
     /// Routes of a router; the first match applies.
+    #[serde(skip_serializing_if = "is_default")]
     pub routes: Option<Vec<ChainRoute>>,
     /// Shares of a splitter.
+    #[serde(skip_serializing_if = "is_default")]
     pub splits: Option<Vec<ChainSplit>>,
     /// Target of a resolver.
+    #[serde(skip_serializing_if = "is_default")]
     pub resolver: Option<ChainResolver>,
-    /// Load balancing policy of a resolver; `null` for the default.
-    pub load_balancer: Json,
+    /// Load balancing policy of a resolver.
+    #[serde(skip_serializing_if = "is_default")]
+    pub load_balancer: Option<LoadBalancer>,
 }
 
 /// A route of HTTP requests.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ChainRoute {
-    /// `Match` and `Destination` as in the `service-router` entry.
-    pub definition: Json,
+    /// The route in the `service-router` entry.
+    pub definition: Route,
     /// ID of the next node.
     pub next_node: String,
 }
 
 /// A share of the traffic.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ChainSplit {
+    /// Changes of headers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub definition: TrafficChanges,
     /// Percent.
-    pub weight: f64,
-    /// Changes of headers; null for none.
-    pub definition: Json,
+    pub weight: Decimal,
     /// ID of the next node.
     pub next_node: String,
 }
 
 /// A target with its replacements.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ChainResolver {
     /// Time to connect to an instance.
     pub connect_timeout: String,
     /// Time for a request; empty for the default.
+    #[serde(skip_serializing_if = "is_default")]
     pub request_timeout: String,
+    /// The service has no `service-resolver` entry.
+    #[serde(skip_serializing_if = "is_default")]
+    pub default: bool,
     /// ID of the target.
     pub target: String,
     /// Targets for the case that the first one has no healthy instance.
+    #[serde(skip_serializing_if = "is_default")]
     pub failover: Option<ChainFailover>,
 }
 
 /// Targets that are tried in order.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ChainFailover {
     /// IDs of the targets.
     pub targets: Option<Vec<String>>,
+    /// Policy in the `service-resolver` entry.
+    #[serde(skip_serializing_if = "is_default")]
+    pub policy: Option<FailoverPolicy>,
 }
 
 /// A service with its subset, in one datacenter or in a peered cluster.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ChainTarget {
+    /// Time to connect to an instance.
+    pub connect_timeout: String,
+    /// ID of the target.
+    #[serde(rename = "ID")]
+    pub id: String,
     /// Name of the service.
     pub service: String,
+    /// Name of the subset.
+    #[serde(skip_serializing_if = "is_default")]
+    pub service_subset: String,
+    /// Namespace.
+    pub namespace: String,
     /// Datacenter; empty for a peered cluster.
+    #[serde(skip_serializing_if = "is_default")]
     pub datacenter: String,
     /// Name of the peering; empty for this cluster.
+    #[serde(skip_serializing_if = "is_default")]
     pub peer: String,
-    /// Instances that belong to the subset.
-    pub subset: ChainSubset,
     /// Use of mesh gateways.
-    pub mesh_gateway: ChainGateway,
+    pub mesh_gateway: MeshGatewayConfig,
+    /// Instances that belong to the subset.
+    pub subset: Subset,
     /// Preference for near instances.
-    pub prioritize_by_locality: Option<crate::LocalityPolicy>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub prioritize_by_locality: Option<LocalityPreference>,
+    /// The service is outside of the mesh.
+    #[serde(skip_serializing_if = "is_default")]
+    pub external: bool,
     /// Server name for TLS, by which gateways choose the service.
     #[serde(rename = "SNI")]
     pub sni: String,
@@ -114,22 +168,4 @@ impl ChainResolver {
         let others = self.failover.iter().flat_map(|failover| failover.targets.iter().flatten());
         std::iter::once(&self.target).chain(others).map(String::as_str)
     }
-}
-
-/// Instances that belong to a subset.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct ChainSubset {
-    /// Filter expression; empty for all instances.
-    pub filter: String,
-    /// Leave out instances with warnings.
-    pub only_passing: bool,
-}
-
-/// Use of mesh gateways for a target in another datacenter.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct ChainGateway {
-    /// `none`, `local`, `remote`, or empty for `none`.
-    pub mode: String,
 }

@@ -1,7 +1,12 @@
 //! Durations in Go's format (`1h30m`, `300ms`, `-1.5s`), which is used in the API, in the configuration and in
 //! definitions.
 
+use std::fmt;
 use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::de::{self, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Error for an invalid duration. `Display` uses Go's wording.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -99,6 +104,93 @@ pub fn format_duration(duration: Duration) -> String {
         (0, 0) => format!("{seconds}s"),
         (0, minutes) => format!("{minutes}m{seconds}s"),
         (hours, minutes) => format!("{hours}h{minutes}m{seconds}s"),
+    }
+}
+
+/// Duration in nanoseconds. It is read from a number or from text such as `10s`, and written as a number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
+#[serde(transparent)]
+#[schemars(rename = "Duration", extend("type" = ["integer", "string"]))]
+pub struct Nanos(pub i64);
+
+impl Nanos {
+    /// Returns the duration; negative values become zero.
+    #[must_use]
+    pub fn duration(self) -> Duration {
+        Duration::from_nanos(u64::try_from(self.0).unwrap_or(0))
+    }
+
+    /// Returns the duration if it is positive, otherwise the default.
+    #[must_use]
+    pub fn or(self, default: Duration) -> Duration {
+        if self.0 > 0 { self.duration() } else { default }
+    }
+
+    /// Returns the duration as text if it is positive.
+    #[must_use]
+    pub fn given(self) -> Option<String> {
+        (self.0 > 0).then(|| self.to_string())
+    }
+
+    /// Serializes the duration as text.
+    pub(crate) fn as_text<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl fmt::Display for Nanos {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sign = if self.0 < 0 { "-" } else { "" };
+        write!(formatter, "{sign}{}", format_duration(Duration::from_nanos(self.0.unsigned_abs())))
+    }
+}
+
+impl<'de> Deserialize<'de> for Nanos {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(NanosVisitor)
+    }
+}
+
+struct NanosVisitor;
+
+impl<'de> Visitor<'de> for NanosVisitor {
+    type Value = Nanos;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a duration such as \"10s\", or a number of nanoseconds")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Nanos, E> {
+        parse_nanos(text).map(Nanos).map_err(E::custom)
+    }
+
+    fn visit_i64<E>(self, nanos: i64) -> Result<Nanos, E> {
+        Ok(Nanos(nanos))
+    }
+
+    fn visit_u64<E>(self, nanos: u64) -> Result<Nanos, E> {
+        Ok(Nanos(i64::try_from(nanos).unwrap_or(i64::MAX)))
+    }
+
+    fn visit_f64<E>(self, nanos: f64) -> Result<Nanos, E> {
+        Ok(Nanos(nanos as i64))
+    }
+
+    // Consul treats the other types as "not set".
+    fn visit_bool<E>(self, _: bool) -> Result<Nanos, E> {
+        Ok(Nanos(0))
+    }
+
+    fn visit_unit<E>(self) -> Result<Nanos, E> {
+        Ok(Nanos(0))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Nanos, A::Error> {
+        IgnoredAny.visit_seq(items).map(|_| Nanos(0))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, pairs: A) -> Result<Nanos, A::Error> {
+        IgnoredAny.visit_map(pairs).map(|_| Nanos(0))
     }
 }
 

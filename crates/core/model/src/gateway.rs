@@ -1,11 +1,13 @@
 //! Associations between gateways and services, derived from config entries.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::service::null_as_default;
+use crate::field::is_default;
+use crate::{Open, ServiceKind};
 
 /// Object with a name, as used by `/v1/catalog/gateway-services`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Named {
     /// Name of the gateway or service.
@@ -13,7 +15,7 @@ pub struct Named {
 }
 
 /// Service associated with a gateway, in the format of `/v1/catalog/gateway-services/:gateway`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct GatewayLink {
     /// Gateway.
@@ -21,9 +23,9 @@ pub struct GatewayLink {
     /// Service.
     pub service: Named,
     /// Kind of the gateway.
-    pub gateway_kind: String,
+    pub gateway_kind: Open<ServiceKind>,
     /// Port of the listener; 0 for none.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub port: i64,
     /// Protocol of the listener.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -50,71 +52,6 @@ pub struct GatewayLink {
     pub create_index: u64,
     /// Raft index of the last change.
     pub modify_index: u64,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
-fn is_zero(number: &i64) -> bool {
-    *number == 0
-}
-
-/// Fields of a `terminating-gateway` config entry.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct TerminatingFields {
-    /// Services behind the gateway.
-    #[serde(deserialize_with = "null_as_default")]
-    pub services: Vec<TerminatingService>,
-}
-
-/// Service behind a terminating gateway.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct TerminatingService {
-    /// Service name, or `*`.
-    pub name: String,
-    /// See [`GatewayLink`].
-    #[serde(rename = "CAFile")]
-    pub ca_file: String,
-    /// See [`GatewayLink`].
-    pub cert_file: String,
-    /// See [`GatewayLink`].
-    pub key_file: String,
-    /// See [`GatewayLink`].
-    #[serde(rename = "SNI")]
-    pub sni: String,
-}
-
-/// Fields of an `ingress-gateway` config entry.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct IngressFields {
-    /// Listeners of the gateway.
-    #[serde(deserialize_with = "null_as_default")]
-    pub listeners: Vec<IngressListener>,
-}
-
-/// Listener of an ingress gateway.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct IngressListener {
-    /// Port of the listener.
-    pub port: i64,
-    /// `tcp`, `http`, `http2` or `grpc`.
-    pub protocol: String,
-    /// Services exposed by the listener.
-    #[serde(deserialize_with = "null_as_default")]
-    pub services: Vec<IngressService>,
-}
-
-/// Service exposed by a listener.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct IngressService {
-    /// Service name, or `*`.
-    pub name: String,
-    /// Hostnames routed to the service.
-    #[serde(deserialize_with = "null_as_default")]
-    pub hosts: Vec<String>,
 }
 
 /// Returns the host name that both a listener and a route serve; `None` if there is none. Both may have a wildcard.

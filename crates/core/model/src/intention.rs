@@ -1,8 +1,11 @@
 //! Intentions: access control between services of the mesh.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Json, TextMap};
+use crate::entry::{JwtRequirement, Permission};
+use crate::field::{is_default, keywords, null_as_default};
+use crate::{Open, TextMap};
 
 /// Wildcard that matches all names.
 pub const WILDCARD: &str = "*";
@@ -24,22 +27,48 @@ pub fn qualified_name(service: &str) -> String {
     if service.contains('/') { format!("{DEFAULT_NAMESPACE}/{service}") } else { service.to_owned() }
 }
 
+/// Error for a name with several slashes.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("name \"{0}\" is invalid: input can contain at most one '/'")]
+pub struct InvalidName(String);
+
 /// Splits `[namespace/]name`. Only a name in the default namespace can contain a slash.
 ///
 /// # Errors
-/// Returns the message for the client.
-pub fn split_name(text: &str) -> Result<(&str, &str), String> {
+/// Fails if a name in another namespace contains a slash.
+pub fn split_name(text: &str) -> Result<(&str, &str), InvalidName> {
     match text.split_once('/') {
         None => Ok((DEFAULT_NAMESPACE, text)),
         Some((namespace, name)) if namespace != DEFAULT_NAMESPACE && name.contains('/') => {
-            Err(format!("name \"{text}\" is invalid: input can contain at most one '/'"))
+            Err(InvalidName(text.to_owned()))
         }
         Some(parts) => Ok(parts),
     }
 }
 
+keywords! {
+    /// Decision of an intention or permission.
+    IntentionAction {
+        /// The caller may connect, or send the request.
+        Allow = "allow",
+        /// It may not.
+        Deny = "deny",
+    }
+}
+
+/// Decision of an intention about its source.
+#[derive(Clone, Debug, PartialEq)]
+pub enum IntentionRule {
+    /// All connections are allowed.
+    Allow,
+    /// All connections are denied.
+    Deny,
+    /// The first permission that matches a request decides.
+    Http(Vec<Permission>),
+}
+
 /// Intention, in the format of `/v1/connect/intentions`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Intention {
     /// UUID.
@@ -60,13 +89,13 @@ pub struct Intention {
     /// Type of the source; always `consul`.
     pub source_type: String,
     /// `allow` or `deny`; empty if there are permissions.
-    pub action: String,
-    /// Permissions for single requests; `null` for none.
-    #[serde(skip_serializing_if = "Json::is_null")]
-    pub permissions: Json,
-    /// JWT that the destination's entry requires of all callers; `null` for none.
-    #[serde(rename = "JWT", skip_serializing_if = "Json::is_null")]
-    pub jwt: Json,
+    pub action: Open<IntentionAction>,
+    /// Permissions for single requests.
+    #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
+    pub permissions: Vec<Permission>,
+    /// JWT that the destination's entry requires of all callers.
+    #[serde(rename = "JWT", skip_serializing_if = "is_default")]
+    pub jwt: Option<JwtRequirement>,
     /// Proxies only count and log what it would change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
@@ -97,7 +126,7 @@ pub struct Intention {
 }
 
 /// Response of `/v1/agent/connect/authorize`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ConnectVerdict {
     /// True if the caller may connect.
@@ -110,7 +139,7 @@ pub struct ConnectVerdict {
 }
 
 /// Side of an intention.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub enum IntentionSide {
     /// Calling service.
     Source,
@@ -152,12 +181,13 @@ impl Intention {
     pub fn effective(mut matching: Vec<Self>) -> Vec<Self> {
         // A JWT applies to the whole entry, and an intention for a service precedes one for its sameness group.
         matching.sort_by_key(|it| {
-            (it.destination_name == WILDCARD, it.jwt.is_null(), -it.precedence, !it.source_sameness_group.is_empty())
+            (it.destination_name == WILDCARD, it.jwt.is_none(), -it.precedence, !it.source_sameness_group.is_empty())
         });
-        let denying = |intention: Self| Self { action: "deny".to_owned(), permissions: Json::Null, ..intention };
+        let denying =
+            |intention: Self| Self { action: IntentionAction::Deny.into(), permissions: Vec::new(), ..intention };
         let effective = |intention: Self| match intention {
             // A JWT cannot be checked.
-            it if !it.jwt.is_null() => Some(denying(Self { source_name: WILDCARD.to_owned(), ..it })),
+            it if it.jwt.is_some() => Some(denying(Self { source_name: WILDCARD.to_owned(), ..it })),
             // Services of other clusters do not have certificates of this mesh.
             it if !it.source_peer.is_empty() => None,
             it if it.source_sameness_group.is_empty() => Some(it),
@@ -197,7 +227,17 @@ impl Intention {
     /// Returns whether the intention allows the connection.
     #[must_use]
     pub fn allows(&self) -> bool {
-        self.action == "allow"
+        self.rule() == IntentionRule::Allow
+    }
+
+    /// Returns the decision. An intention without a valid one denies.
+    #[must_use]
+    pub fn rule(&self) -> IntentionRule {
+        match self.action.known() {
+            _ if !self.permissions.is_empty() => IntentionRule::Http(self.permissions.clone()),
+            Some(IntentionAction::Allow) => IntentionRule::Allow,
+            Some(IntentionAction::Deny) | None => IntentionRule::Deny,
+        }
     }
 
     /// Returns a human-readable summary of the action, source and destination.
@@ -206,7 +246,7 @@ impl Intention {
         let id = if self.id.is_empty() { String::new() } else { format!("ID: {}, ", self.id) };
         format!(
             "{} {}/{} => {}/{} ({id}Precedence: {})",
-            if self.action.is_empty() { "PERMISSIONS".to_owned() } else { self.action.to_uppercase() },
+            if self.action.is_empty() { "PERMISSIONS".to_owned() } else { self.action.as_str().to_uppercase() },
             self.source_ns,
             self.source_name,
             self.destination_ns,
@@ -225,6 +265,7 @@ impl Intention {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{ConfigEntry, EntryKind, Json};
 
     #[test]
     fn exact_ends_rank_before_wildcards() {
@@ -249,8 +290,7 @@ mod tests {
     #[test]
     fn callers_of_a_peer_have_only_their_own_intentions() {
         let of_east = |fields: Json| {
-            let mut entry = Intention { destination_name: "db".to_owned(), ..Intention::default() }.new_entry();
-            entry.fields = fields.as_object().cloned().unwrap_or_default();
+            let entry = ConfigEntry::from_fields(EntryKind::ServiceIntentions, "db", &fields).unwrap();
             let (all, allows_others) = Intention::for_peer(entry.intentions(), "east", true);
             let all: Vec<_> =
                 Intention::effective(all).iter().map(|it| format!("{} {}", it.action, it.source_name)).collect();
@@ -269,8 +309,7 @@ mod tests {
     #[test]
     fn intentions_that_cannot_be_enforced_never_allow() {
         let effective = |fields: Json| -> Vec<String> {
-            let mut entry = Intention { destination_name: "db".to_owned(), ..Intention::default() }.new_entry();
-            entry.fields = fields.as_object().cloned().unwrap_or_default();
+            let entry = ConfigEntry::from_fields(EntryKind::ServiceIntentions, "db", &fields).unwrap();
             Intention::effective(entry.intentions())
                 .iter()
                 .map(|it| format!("{} {}", it.action, it.source_name))

@@ -59,6 +59,12 @@ pub fn to_json(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     Ok(json)
 }
 
+/// Converts a document of the API to JSON. Such types have only strings as keys, so that this cannot fail.
+#[must_use]
+pub fn to_value(document: &impl Serialize) -> Json {
+    serde_json::to_value(document).unwrap_or_default()
+}
+
 struct Escaping(CompactFormatter);
 
 impl Formatter for Escaping {

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::{Blob, Key, SessionId, Timestamp};
 
 /// Key-value entry, in the format of `/v1/kv/:key`. As in Consul, JSON does not include times; see [`TimedKvEntry`].
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct KvEntry {
     /// Number of times that the lock was acquired.
@@ -58,7 +59,7 @@ impl Serialize for KvEntry {
 }
 
 /// Key-value entry with its times, in the format of `/v1/kv/:key?times`. Unknown times are omitted.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct TimedKvEntry<'a> {
     #[serde(flatten)]
@@ -87,7 +88,7 @@ fn no_session(session: &SessionId) -> bool {
 }
 
 /// Change of one key, or of all keys with a prefix.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct KvChange {
     /// Operation.
     pub verb: KvVerb,
@@ -121,7 +122,7 @@ fn is_zero(number: &u64) -> bool {
 }
 
 /// Operation on keys.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub enum KvVerb {
     /// Write.
     #[default]
@@ -141,7 +142,7 @@ pub enum KvVerb {
 }
 
 /// Changes of the keys with a prefix since an index.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct KvSince {
     /// Entries written since, in key order.
     pub entries: Vec<Arc<KvEntry>>,
@@ -155,7 +156,7 @@ pub struct KvSince {
 }
 
 /// Atomic copy of all keys with one prefix to another prefix.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct KvCopy {
     /// Prefix to copy from.

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{KvEntry, Timestamp};
 
 /// Limits of the key history. They are replicated, because all servers must use the same limits.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct KvHistoryLimits {
     /// Maximum number of previous versions per key; 0 disables the history.
@@ -25,7 +26,7 @@ impl KvHistoryLimits {
 }
 
 /// Version of a key.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct KvVersion {
     /// Raft index at which the version was created.
     pub index: u64,

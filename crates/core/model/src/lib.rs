@@ -10,11 +10,14 @@ mod autopilot;
 mod base64;
 mod central_config;
 mod check;
-mod config_entry;
+
 mod coordinate;
 pub mod digest;
 mod discovery_chain;
+mod documents;
 mod duration;
+pub mod entry;
+mod field;
 mod gateway;
 mod hex;
 mod ids;
@@ -40,7 +43,7 @@ mod quote;
 mod register;
 mod replication;
 mod service;
-mod service_intentions;
+
 mod service_kind;
 mod session;
 mod sockets;
@@ -60,31 +63,33 @@ pub use address_choice::{AddressChoice, Family, WAN_ADDRESS_TAG};
 pub use autopilot::{
     AutopilotChange, AutopilotConfig, AutopilotHealth, AutopilotState, ServerHealth, ServerState, ServiceUsage,
 };
-pub use base64::{decode_base64, encode_base64};
-pub use central_config::{merge_central_config, merge_header_changes};
+pub use base64::{InvalidBase64, decode_base64, encode_base64};
+pub use central_config::{MergedProxy, merge_central_config, upstream_config};
 pub use check::{CheckDefinition, HealthCheck, SERF_CHECK_ID, SERF_CHECK_NAME, Status, UnknownStatus};
-pub use config_entry::{ConfigEntry, EntryKind, UnknownEntryKind};
 pub use coordinate::{Coordinate, DatacenterCoordinates, NodeCoordinate};
 pub use discovery_chain::{
-    ChainFailover, ChainGateway, ChainNode, ChainResolver, ChainRoute, ChainSplit, ChainSubset, ChainTarget,
-    DiscoveryChain,
+    ChainFailover, ChainNode, ChainResolver, ChainResponse, ChainRoute, ChainSplit, ChainTarget, DiscoveryChain,
 };
-pub use duration::{InvalidDuration, format_duration, parse_duration, parse_nanos};
-pub use gateway::{
-    GatewayLink, IngressFields, IngressListener, IngressService, Named, TerminatingFields, TerminatingService,
-    common_host,
+pub use documents::{
+    AccessChange, AccessChanges, AclExplanation, AffectedToken, LegacyAclToken, ListedPolicy, PeeringDocument,
+    PeeringRemote, PeeringStreams, PolicyTemplate,
 };
+pub use duration::{InvalidDuration, Nanos, format_duration, parse_duration, parse_nanos};
+pub use entry::{ConfigEntry, EntryKind, IntentionSource, UnknownEntryKind};
+pub use field::{Decimal, FreeForm, Keyword, List, Open, Sparse, is_default, null_as_default};
+pub use gateway::{GatewayLink, Named, common_host};
 pub use hex::hex;
 pub use ids::{CheckId, Key, NodeId, NodeName, ServerId, ServiceId, ServiceName, SessionId, Token};
 pub use intention::{
-    ConnectVerdict, DEFAULT_NAMESPACE, Intention, IntentionSide, WILDCARD, qualified_name, same_name, split_name,
+    ConnectVerdict, DEFAULT_NAMESPACE, Intention, IntentionAction, IntentionRule, IntentionSide, InvalidName, WILDCARD,
+    qualified_name, same_name, split_name,
 };
-pub use json::{Blob, Json, to_json};
+pub use json::{Blob, Json, to_json, to_value};
 pub use kv::{KvChange, KvCopy, KvEntry, KvSince, KvVerb, TimedKvEntry};
 pub use kv_history::{KvHistoryLimits, KvVersion};
 pub use locality::{Locality, LocalityPolicy, Proximity};
 pub use member::{AgentMember, MemberStatus};
-pub use mesh_ca::{CaProvider, CaRoot, MeshCa};
+pub use mesh_ca::{CaConfiguration, CaProvider, CaRoot, CaRoots, MeshCa};
 pub use mesh_traffic::{Calls, MeshTraffic};
 pub use meta::{InvalidMeta, META_VALUE_MAX, validate_meta};
 pub use node::Node;
@@ -98,20 +103,21 @@ pub use prepared_query::{
     NAME_PREFIX_MATCH, PreparedQuery, QueryDns, QueryExecution, QueryFailover, QueryTarget, QueryTemplate, ServiceQuery,
 };
 pub use proxy::{
-    ACCESS_LOG_FIELDS, ENVOY_VERSION, Expose, ExposedPath, ProxySettings, Upstream, expose_json, proxy_json,
+    ACCESS_LOG_FIELDS, AccessLogKind, AccessLogs, ConnectSettings, ENVOY_VERSION, EnvoyExtension, Expose, ExposedPath,
+    MeshGatewayConfig, ProxyMode, ProxySettings, TransparentProxy, Upstream,
 };
 pub use quote::quoted;
 pub use register::{Deregistration, Registration};
 pub use replication::{DataId, Replication, ReplicationProgress};
 pub use service::{NodeService, ServiceAddress, Weights};
-pub use service_intentions::IntentionSource;
-pub use service_kind::{API_GATEWAY, CONNECT_PROXY, INGRESS_GATEWAY, MESH_GATEWAY, TERMINATING_GATEWAY};
+
+pub use service_kind::ServiceKind;
 pub use session::{HeldLock, LockDelay, ServiceCheck, Session, SessionBehavior};
 pub use sockets::{host_and_port, listen_candidates};
 pub use time::Timestamp;
 pub use txn::{ObjectVerb, TxnError, TxnOp, TxnRead, TxnResponse, TxnResult};
 pub use url::without_password;
-pub use views::{CheckServiceNode, NodeServices, ServiceInstance};
+pub use views::{AgentService, CheckServiceNode, NodeServices, ServiceInstance};
 pub use virtual_ip::{VIRTUAL_ADDRESS_TAG, VirtualIpChange, VirtualIps};
 
 /// Map of strings, sorted by key as in Consul's JSON.

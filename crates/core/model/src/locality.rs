@@ -1,11 +1,12 @@
 //! Locality of a node or service instance.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{CheckServiceNode, Json};
+use crate::CheckServiceNode;
 
 /// Region and zone of a node or service instance, as cloud providers name them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Locality {
     /// Region, such as `us-west-1`.
@@ -40,23 +41,12 @@ impl Locality {
     }
 }
 
-/// `PrioritizeByLocality` of a `service-resolver` or `proxy-defaults` entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "Mode", rename_all = "lowercase")]
-pub enum LocalityPolicy {
-    /// All instances are equal.
-    None,
-    /// Callers use the nearest healthy instances.
-    Failover,
-}
-
-impl LocalityPolicy {
-    /// Name of the field in the entries.
-    pub const FIELD: &str = "PrioritizeByLocality";
-
-    /// Reads the field; `None` if it is not set.
-    #[must_use]
-    pub fn read(field: Option<&Json>) -> Option<Self> {
-        Self::deserialize(field?).ok()
+crate::field::keywords! {
+    /// Preference of callers for near instances.
+    LocalityPolicy {
+        /// All instances are equal.
+        None = "none",
+        /// Callers use the nearest healthy instances.
+        Failover = "failover",
     }
 }

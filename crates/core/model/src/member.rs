@@ -1,5 +1,6 @@
 //! Members of a gossip pool, in the format of `/v1/agent/members`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::TextMap;
@@ -48,7 +49,7 @@ impl MemberStatus {
 }
 
 /// Member, in the format of `/v1/agent/members`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AgentMember {
     /// Node name.

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Json;
 
 /// Root certificate, in the format of `/v1/connect/ca/roots`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CaRoot {
     /// Root ID: SHA-1 of the certificate as colon-separated pairs of hex digits.
@@ -70,7 +71,7 @@ impl CaProvider {
 }
 
 /// Complete state: configuration, roots, and the private key of the active root. It must never be returned to clients.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct MeshCa {
     /// UUID of the cluster, which determines the trust domain.
@@ -135,4 +136,35 @@ impl MeshCa {
     pub fn active_root(&self) -> Option<&CaRoot> {
         self.roots.iter().find(|root| root.active)
     }
+}
+
+/// Response of `/v1/connect/ca/roots`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CaRoots {
+    /// ID of the root that signs; empty if there is none yet.
+    #[serde(rename = "ActiveRootID")]
+    pub active_root_id: String,
+    /// Host in the URIs of all certificates.
+    pub trust_domain: String,
+    /// Trusted roots.
+    pub roots: Vec<CaRoot>,
+}
+
+/// Response of `/v1/connect/ca/configuration`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CaConfiguration {
+    /// `consul` or `vault`.
+    pub provider: String,
+    /// Settings of the provider.
+    pub config: Json,
+    /// State of the provider.
+    pub state: Json,
+    /// The last root was not cross-signed with the previous one.
+    pub force_without_cross_signing: bool,
+    /// Raft index of the creation.
+    pub create_index: u64,
+    /// Raft index of the last change.
+    pub modify_index: u64,
 }

@@ -1,11 +1,12 @@
 //! Nodes: machines or pods that run services.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Locality, NodeId, NodeName, TextMap};
 
 /// Catalog node, in the format of `/v1/catalog/nodes`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Node {
     /// UUID of the agent; empty for nodes registered without one.

@@ -1,11 +1,12 @@
 //! Raft configuration, in the format of `/v1/operator/raft/configuration`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ServerId;
 
 /// Server in the Raft configuration.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RaftServer {
     /// UUID of the server.
@@ -26,7 +27,7 @@ pub struct RaftServer {
 }
 
 /// Raft configuration with all servers.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RaftConfiguration {
     /// Servers in the configuration.

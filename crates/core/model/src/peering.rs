@@ -1,11 +1,12 @@
 //! Cluster peering: connections to other clusters, and the services imported through them.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{CheckServiceNode, ServiceName, TextMap, Timestamp, Token};
 
 /// State of a peering, as named by Consul.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum PeeringState {
     /// A token was generated but has not been used yet.
@@ -45,7 +46,7 @@ impl PeeringState {
 }
 
 /// Peering, as stored by the servers. It contains secrets and must never be returned as a whole.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Peering {
     /// UUID of the peering in this cluster.
@@ -90,7 +91,7 @@ impl Peering {
 }
 
 /// Service exported by another cluster, with all its instances.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ImportedService {
     /// Name of the peering.
@@ -110,7 +111,7 @@ pub struct ImportedService {
 }
 
 /// Raft indexes of an exported service and of its mesh endpoints in the exporting cluster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ExportVersion(pub u64, pub u64);
 
 /// Returns the name in the certificate that the mesh issues to the servers of a datacenter.
@@ -126,7 +127,7 @@ pub fn is_peering_server_name(name: &str) -> bool {
 }
 
 /// A peered cluster as proxies need it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct MeshPeer {
     /// Name of the peering.
@@ -140,7 +141,7 @@ pub struct MeshPeer {
 }
 
 /// Way to call an exported service: `Connect.PeerMeta` of its mesh endpoints, as in Consul.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PeerMeta {
     /// Server names for TLS, by which gateways and proxies recognize the service and the peer.
@@ -155,9 +156,6 @@ pub struct PeerMeta {
 }
 
 impl PeerMeta {
-    /// Key in `Connect` of an instance.
-    pub const KEY: &str = "PeerMeta";
-
     /// Returns the server name with which a peer calls a service of the mesh with this trust domain.
     #[must_use]
     pub fn server_name(service: &str, peer: &str, trust_domain: &str) -> String {

@@ -1,5 +1,6 @@
 //! Named ports of a service instance with several ports.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of ports per instance.
@@ -8,7 +9,7 @@ const PORTS_MAX: usize = 64;
 const NAME_MAX: usize = 63;
 
 /// Named port of an instance.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServicePort {
     /// Port name, unique on the instance.

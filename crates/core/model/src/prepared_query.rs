@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::{CheckId, CheckServiceNode, HealthCheck, Node, NodeService, SessionId, TextMap, Token};
@@ -10,7 +11,7 @@ use crate::{CheckId, CheckServiceNode, HealthCheck, Node, NodeService, SessionId
 pub const NAME_PREFIX_MATCH: &str = "name_prefix_match";
 
 /// Prepared query, in the format of `/v1/query/:id`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PreparedQuery {
     /// UUID, generated when the query is created.
@@ -44,7 +45,7 @@ impl PreparedQuery {
 }
 
 /// Settings for creating a query from a template and a name.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct QueryTemplate {
     /// [`NAME_PREFIX_MATCH`], or empty if the query is not a template.
@@ -57,7 +58,7 @@ pub struct QueryTemplate {
 }
 
 /// Selection of service instances. In a template, the values can contain `${...}`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceQuery {
     /// Name of the service.
@@ -89,7 +90,7 @@ pub struct ServiceQuery {
 }
 
 /// Failover targets for when the local datacenter has no healthy instance.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct QueryFailover {
     /// Number of nearest datacenters to try.
@@ -102,7 +103,7 @@ pub struct QueryFailover {
 }
 
 /// Datacenter or cluster peer used for failover.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct QueryTarget {
     /// Name of a cluster peer, or empty.
@@ -113,7 +114,7 @@ pub struct QueryTarget {
 }
 
 /// DNS settings of a query.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct QueryDns {
     /// TTL in Go's duration format; empty uses the agent's setting for the service.
@@ -122,7 +123,7 @@ pub struct QueryDns {
 }
 
 /// Result row in which empty checks are `null`, unlike in all other endpoints.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 struct Row<'a> {
     node: &'a Node,
@@ -142,7 +143,7 @@ fn without_empty_checks<S: Serializer>(rows: &[CheckServiceNode], serializer: S)
 }
 
 /// Result of executing a query.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct QueryExecution {
     /// Name of the requested service.

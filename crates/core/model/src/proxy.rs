@@ -1,16 +1,13 @@
 //! Settings of proxies and gateways, and the validation of these services.
-//!
-//! The catalog stores the settings as JSON ([`NodeService::proxy`]); these types are used to read them.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Map;
 
-use crate::service::null_as_default;
-use crate::service_kind::{API_GATEWAY, CONNECT_PROXY, INGRESS_GATEWAY, MESH_GATEWAY, TERMINATING_GATEWAY};
-use crate::{ChainGateway, Json, NodeService, ServiceName};
+use crate::field::{is_default, keywords, null_as_default, shared_default};
+use crate::{FreeForm, Json, NodeService, Open, PeerMeta, ServiceKind, ServiceName, ServicePort};
 
 /// Version of Envoy that the tests run.
 pub const ENVOY_VERSION: &str = "1.40.2";
@@ -44,125 +41,243 @@ pub const ACCESS_LOG_FIELDS: [(&str, &str); 21] = [
     ("upstream_transport_failure_reason", "%UPSTREAM_TRANSPORT_FAILURE_REASON%"),
 ];
 
-/// Proxy settings that Concord uses.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+/// Settings of a proxy or gateway.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ProxySettings {
     /// Name of the proxied service.
-    #[serde(deserialize_with = "null_as_default")]
+    #[serde(skip_serializing_if = "is_default")]
     pub destination_service_name: String,
     /// ID of the proxied service instance.
-    #[serde(rename = "DestinationServiceID", deserialize_with = "null_as_default")]
+    #[serde(rename = "DestinationServiceID", skip_serializing_if = "is_default")]
     pub destination_service_id: String,
     /// Address of the proxied instance.
-    #[serde(deserialize_with = "null_as_default")]
+    #[serde(skip_serializing_if = "is_default")]
     pub local_service_address: String,
     /// Port of the proxied instance.
-    #[serde(deserialize_with = "null_as_default")]
+    #[serde(skip_serializing_if = "is_default")]
     pub local_service_port: i64,
+    /// Named ports of the proxied instance.
+    #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
+    pub local_service_ports: Vec<ServicePort>,
     /// Unix socket of the proxied instance.
-    #[serde(deserialize_with = "null_as_default")]
+    #[serde(skip_serializing_if = "is_default")]
     pub local_service_socket_path: String,
-    /// `transparent`, `direct`, or empty to use the value in the config entries.
-    #[serde(deserialize_with = "null_as_default")]
-    pub mode: String,
+    /// Way in which the service reaches the proxy; empty for that in the config entries.
+    #[serde(skip_serializing_if = "is_default")]
+    pub mode: Open<ProxyMode>,
+    /// Settings for transparent mode.
+    #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
+    pub transparent_proxy: TransparentProxy,
+    /// Settings that depend on the program of the proxy.
+    #[serde(skip_serializing_if = "FreeForm::is_empty")]
+    pub config: FreeForm,
     /// Upstream services of the proxy.
-    #[serde(deserialize_with = "null_as_default")]
+    #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub upstreams: Vec<Upstream>,
-    /// Paths that are exposed outside of the mesh.
-    #[serde(deserialize_with = "null_as_default")]
-    pub expose: Expose,
     /// Use of mesh gateways for upstreams that do not specify it.
-    #[serde(deserialize_with = "null_as_default")]
-    pub mesh_gateway: ChainGateway,
+    pub mesh_gateway: MeshGatewayConfig,
+    /// Paths that are exposed outside of the mesh.
+    pub expose: Expose,
+    /// Access logs.
+    #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
+    pub access_logs: AccessLogs,
+    /// Additional filters.
+    #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
+    pub envoy_extensions: Vec<EnvoyExtension>,
 }
 
 /// Upstream service that a proxy provides on a local port.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Upstream {
     /// `service` or `prepared_query`.
     pub destination_type: String,
     /// Namespace of the service.
+    #[serde(skip_serializing_if = "is_default")]
     pub destination_namespace: String,
     /// Cluster peer that exports the service.
+    #[serde(skip_serializing_if = "is_default")]
     pub destination_peer: String,
     /// Name of the service or query.
     pub destination_name: String,
+    /// Name of a port of the service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub destination_port: String,
     /// Datacenter of the service.
     pub datacenter: String,
     /// Address to listen on; defaults to localhost.
+    #[serde(skip_serializing_if = "is_default")]
     pub local_bind_address: String,
     /// Port to listen on.
     pub local_bind_port: i64,
     /// Unix socket to listen on, as an alternative to an address and port.
+    #[serde(skip_serializing_if = "is_default")]
     pub local_bind_socket_path: String,
+    /// Permissions of the socket, in octal.
+    #[serde(skip_serializing_if = "is_default")]
+    pub local_bind_socket_mode: String,
+    /// Settings that depend on the program of the proxy.
+    pub config: FreeForm,
     /// Use of mesh gateways.
-    #[serde(deserialize_with = "null_as_default")]
-    pub mesh_gateway: ChainGateway,
+    pub mesh_gateway: MeshGatewayConfig,
     /// True if the upstream was created from config entries, for transparent proxies that need no port.
+    #[serde(skip_serializing_if = "is_default")]
     pub centrally_configured: bool,
 }
 
+/// Settings of a proxy in transparent mode.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct TransparentProxy {
+    /// Port to which outgoing connections are redirected; 0 for 15001.
+    #[serde(skip_serializing_if = "is_default")]
+    pub outbound_listener_port: i64,
+    /// Callers may dial the address of an instance.
+    #[serde(skip_serializing_if = "is_default")]
+    pub dialed_directly: bool,
+}
+
+/// Use of mesh gateways for targets in other datacenters.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct MeshGatewayConfig {
+    /// `none`, `local` or `remote`; empty for the default.
+    #[serde(skip_serializing_if = "is_default")]
+    pub mode: String,
+}
+
 /// Paths that a proxy exposes outside of the mesh.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Expose {
+    /// Expose the paths of HTTP and gRPC checks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub checks: bool,
     /// HTTP paths.
-    #[serde(deserialize_with = "null_as_default")]
+    #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub paths: Vec<ExposedPath>,
 }
 
 /// Path exposed outside of the mesh.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ExposedPath {
     /// Listener port of the proxy for this path.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub listener_port: i64,
     /// HTTP path.
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(skip_serializing_if = "is_default")]
     pub path: String,
     /// Port of the service for this path.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub local_path_port: i64,
     /// `http` or `http2`.
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(skip_serializing_if = "is_default")]
     pub protocol: String,
     /// True if the path was added for a health check.
     pub parsed_from_check: bool,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
-fn is_zero(number: &i64) -> bool {
-    *number == 0
+/// Access logs of a proxy.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct AccessLogs {
+    /// Write access logs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub enabled: bool,
+    /// Do not log connections that match no listener.
+    #[serde(skip_serializing_if = "is_default")]
+    pub disable_listener_logs: bool,
+    /// Destination; empty for `stdout`.
+    #[serde(rename = "Type", skip_serializing_if = "is_default")]
+    pub kind: Open<AccessLogKind>,
+    /// Path of the file.
+    #[serde(skip_serializing_if = "is_default")]
+    pub path: String,
+    /// Format of a line as a JSON object.
+    #[serde(rename = "JSONFormat", skip_serializing_if = "is_default")]
+    pub json_format: String,
+    /// Format of a line as text.
+    #[serde(skip_serializing_if = "is_default")]
+    pub text_format: String,
+}
+
+/// Additional filter of Envoy.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct EnvoyExtension {
+    /// Name, such as `builtin/lua`.
+    pub name: String,
+    /// Traffic must not pass without it.
+    pub required: bool,
+    /// Settings that depend on the name.
+    pub arguments: FreeForm,
+    /// Versions of Consul that it is for.
+    pub consul_version: String,
+    /// Versions of Envoy that it is for.
+    pub envoy_version: String,
+}
+
+/// Service mesh settings of a service in the catalog.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ConnectSettings {
+    /// The service supports the mesh without a proxy.
+    #[serde(skip_serializing_if = "is_default")]
+    pub native: bool,
+    /// Definition of a sidecar; stored, but not used.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sidecar_service: Json,
+    /// Identity of a service that a peer exports.
+    #[serde(skip_serializing_if = "is_default")]
+    pub peer_meta: Option<PeerMeta>,
+}
+
+shared_default!(ProxySettings);
+shared_default!(ConnectSettings);
+
+keywords! {
+    /// Way in which a service reaches its proxy.
+    ProxyMode {
+        /// The kernel redirects all connections.
+        Transparent = "transparent",
+        /// The service dials the ports of its upstreams.
+        Direct = "direct",
+    }
+}
+
+keywords! {
+    /// Destination of access logs.
+    AccessLogKind {
+        /// A file.
+        File = "file",
+        /// Standard error.
+        Stderr = "stderr",
+        /// Standard output.
+        Stdout = "stdout",
+    }
 }
 
 impl NodeService {
-    /// Returns the proxy settings. Invalid settings are treated as missing.
-    #[must_use]
-    pub fn proxy_settings(&self) -> ProxySettings {
-        ProxySettings::deserialize(&self.proxy).unwrap_or_default()
-    }
-
     /// Returns whether the service is a gateway.
     #[must_use]
     pub fn is_gateway(&self) -> bool {
-        matches!(self.kind.as_str(), MESH_GATEWAY | TERMINATING_GATEWAY | INGRESS_GATEWAY | API_GATEWAY)
+        self.kind.known().is_some_and(|kind| kind != ServiceKind::ConnectProxy)
     }
 
     /// Returns whether the service supports the mesh without a proxy.
     #[must_use]
     pub fn is_native(&self) -> bool {
-        self.connect.get("Native").and_then(Json::as_bool).unwrap_or(false)
+        self.connect.native
     }
 
     /// Returns the service that this instance provides in the mesh: the destination of a proxy, or a native service
     /// itself.
     #[must_use]
     pub fn mesh_destination(&self) -> Option<ServiceName> {
-        if self.kind == CONNECT_PROXY {
-            let name = self.proxy.get("DestinationServiceName").and_then(Json::as_str).unwrap_or_default();
+        if self.kind == ServiceKind::ConnectProxy {
+            let name = &self.proxy.destination_service_name;
             return (!name.is_empty()).then(|| ServiceName::new(name));
         }
         self.is_native().then(|| self.service.clone())
@@ -173,12 +288,12 @@ impl NodeService {
     #[must_use]
     pub fn mesh_problems(&self, has_sidecar: bool) -> Vec<String> {
         let mut problems = Vec::new();
-        let proxy = self.proxy_settings();
-        if self.kind == CONNECT_PROXY {
-            self.proxy_problems(&proxy, &mut problems);
+
+        if self.kind == ServiceKind::ConnectProxy {
+            self.proxy_problems(&self.proxy, &mut problems);
         }
         if self.is_gateway() {
-            self.gateway_problems(&proxy, has_sidecar, &mut problems);
+            self.gateway_problems(&self.proxy, has_sidecar, &mut problems);
         }
         problems.extend(crate::protection::proxy_refusal(&self.proxy));
         problems
@@ -200,7 +315,7 @@ impl NodeService {
 
     fn gateway_problems(&self, proxy: &ProxySettings, has_sidecar: bool, problems: &mut Vec<String>) {
         let kind = &self.kind;
-        if self.port == 0 && kind != INGRESS_GATEWAY && kind != API_GATEWAY {
+        if self.port == 0 && !kind.known().is_some_and(ServiceKind::is_edge) {
             problems.push(format!("Port must be non-zero for a {kind}"));
         }
         if has_sidecar {
@@ -298,135 +413,44 @@ impl Upstream {
     }
 }
 
-/// Returns the proxy settings in the format of the catalog: fields in a fixed order, without empty ones except those
-/// that are always present.
-#[must_use]
-pub fn proxy_json(proxy: Json) -> Json {
-    const FIELDS: [&str; 14] = [
-        "DestinationServiceName",
-        "DestinationServiceID",
-        "LocalServiceAddress",
-        "LocalServicePort",
-        "LocalServicePorts",
-        "LocalServiceSocketPath",
-        "Mode",
-        "TransparentProxy",
-        "Config",
-        "Upstreams",
-        "MeshGateway",
-        "Expose",
-        "AccessLogs",
-        "EnvoyExtensions",
-    ];
-    let Json::Object(mut given) = proxy else { return proxy_json(Json::Object(Map::new())) };
-    if let Some(Json::Array(upstreams)) = given.get_mut("Upstreams") {
-        upstreams.iter_mut().for_each(|upstream| *upstream = upstream_json(upstream.take()));
-    }
-    let expose = expose_json(given.remove("Expose").unwrap_or_default());
-    given.insert("Expose".to_owned(), expose);
-    Json::Object(ordered_fields(given, &FIELDS, &["MeshGateway", "Expose"]))
-}
-
-fn upstream_json(upstream: Json) -> Json {
-    const FIELDS: [&str; 13] = [
-        "DestinationType",
-        "DestinationNamespace",
-        "DestinationPeer",
-        "DestinationName",
-        "DestinationPort",
-        "Datacenter",
-        "LocalBindAddress",
-        "LocalBindPort",
-        "LocalBindSocketPath",
-        "LocalBindSocketMode",
-        "Config",
-        "MeshGateway",
-        "CentrallyConfigured",
-    ];
-    let Json::Object(mut given) = upstream else { return upstream_json(Json::Object(Map::new())) };
-    for name in ["DestinationType", "DestinationName", "Datacenter"] {
-        given.entry(name).or_insert_with(|| Json::from(""));
-    }
-    given.entry("LocalBindPort").or_insert_with(|| Json::from(0));
-    given.entry("Config").or_insert(Json::Null);
-    let always = ["DestinationType", "DestinationName", "Datacenter", "LocalBindPort", "Config", "MeshGateway"];
-    Json::Object(ordered_fields(given, &FIELDS, &always))
-}
-
-/// Returns the exposed paths in the format of the catalog.
-#[must_use]
-pub fn expose_json(expose: Json) -> Json {
-    let Json::Object(mut given) = expose else { return Json::Object(Map::new()) };
-    if let Some(Json::Array(paths)) = given.get_mut("Paths") {
-        for path in paths {
-            let typed = ExposedPath::deserialize(&*path).unwrap_or_default();
-            *path = serde_json::to_value(typed).unwrap_or_default();
-        }
-    }
-    Json::Object(ordered_fields(given, &["Checks", "Paths"], &[]))
-}
-
-/// Returns the fields in this order. Empty ones are omitted, except those in `always`, which default to `{}`.
-fn ordered_fields(mut given: Map<String, Json>, fields: &[&str], always: &[&str]) -> Map<String, Json> {
-    let mut rendered = Map::new();
-    for field in fields {
-        let value = given.remove(*field);
-        if always.contains(field) {
-            rendered.insert((*field).to_owned(), value.unwrap_or_else(|| Json::Object(Map::new())));
-        } else if let Some(value) = value.filter(|value| !is_empty(value)) {
-            rendered.insert((*field).to_owned(), value);
-        }
-    }
-    rendered
-}
-
-/// Returns whether a value is null, false, zero, or empty.
-fn is_empty(value: &Json) -> bool {
-    match value {
-        Json::Null | Json::Bool(false) => true,
-        Json::Bool(true) => false,
-        Json::Number(number) => number.as_f64() == Some(0.0),
-        Json::String(text) => text.is_empty(),
-        Json::Array(items) => items.is_empty(),
-        Json::Object(pairs) => pairs.is_empty(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
 
-    fn problems(kind: &str, port: i64, proxy: Json) -> Vec<String> {
-        let service = NodeService { kind: kind.to_owned(), port, proxy, ..NodeService::default() };
+    fn problems(kind: impl Into<Open<ServiceKind>>, port: i64, proxy: Json) -> Vec<String> {
+        let proxy = serde_json::from_value(proxy).unwrap();
+        let service = NodeService { kind: kind.into(), port, proxy, ..NodeService::default() };
         service.mesh_problems(false)
     }
 
     #[test]
     fn proxy_settings_are_validated() {
         assert_eq!(problems("", 0, json!({"Upstreams": [{}]})), Vec::<String>::new());
-        assert_eq!(problems(CONNECT_PROXY, 0, json!({})).len(), 2);
+        assert_eq!(problems(ServiceKind::ConnectProxy, 0, json!({})).len(), 2);
         let upstreams = json!([
             {"DestinationName": "a", "LocalBindPort": 1}, {"DestinationName": "b", "LocalBindPort": 1},
             {"DestinationName": "a", "LocalBindPort": 2}, {"LocalBindPort": 1}, {"DestinationName": "c"},
         ]);
-        let found = problems(CONNECT_PROXY, 1, json!({"DestinationServiceName": "x", "Upstreams": upstreams}));
+        let found =
+            problems(ServiceKind::ConnectProxy, 1, json!({"DestinationServiceName": "x", "Upstreams": upstreams}));
         let bound =
             "upstreams cannot contain duplicates by local bind address and port; \"127.0.0.1:1\" is specified twice";
         let named = r#"upstreams cannot contain duplicates of [type="service", name="a", namespace="", datacenter=""]"#;
         let empty = "upstream destination name cannot be empty";
         assert_eq!(found, [bound, named, empty, "upstream local bind port cannot be zero"]);
         let paths = json!({"Paths": [{"Path": "/a", "ListenerPort": 1}, {"Path": "/a", "Protocol": "tcp"}]});
-        let found = problems(CONNECT_PROXY, 1, json!({"DestinationServiceName": "x", "Expose": paths}));
+        let found = problems(ServiceKind::ConnectProxy, 1, json!({"DestinationServiceName": "x", "Expose": paths}));
         assert_eq!(found.len(), 3);
     }
 
     #[test]
     fn gateways_have_no_destination() {
-        assert!(problems(INGRESS_GATEWAY, 0, json!({})).is_empty());
-        assert_eq!(problems(MESH_GATEWAY, 0, json!({})), ["Port must be non-zero for a mesh-gateway"]);
-        let wrong = problems(MESH_GATEWAY, 1, json!({"DestinationServiceName": "x", "LocalServicePort": 1}));
+        assert!(problems(ServiceKind::IngressGateway, 0, json!({})).is_empty());
+        assert_eq!(problems(ServiceKind::MeshGateway, 0, json!({})), ["Port must be non-zero for a mesh-gateway"]);
+        let wrong =
+            problems(ServiceKind::MeshGateway, 1, json!({"DestinationServiceName": "x", "LocalServicePort": 1}));
         assert_eq!(wrong.len(), 2);
     }
 }

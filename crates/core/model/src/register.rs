@@ -1,11 +1,12 @@
 //! Catalog registrations: the bodies of `/v1/catalog/register` and `/v1/catalog/deregister`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{CheckId, HealthCheck, Locality, NodeId, NodeName, NodeService, ServiceId, TextMap};
 
 /// Registration of a node with an optional service and any number of checks, applied atomically.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Registration {
     /// UUID of the node, or empty.
@@ -35,7 +36,7 @@ pub struct Registration {
 }
 
 /// Object to remove: the check, otherwise the service, otherwise the node.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Deregistration {
     /// Node name.

@@ -1,17 +1,18 @@
 //! Replication status, in the format of `/v1/operator/replication`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 
 /// Random identity of the data of a datacenter. Snapshots contain it, so it changes if the datacenter is rebuilt empty,
 /// but not if it is restored. The default stands for an unknown identity.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct DataId(pub u64);
 
 /// Status of one replication.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ReplicationProgress {
     /// Type of data: `acl-policies`, `acl-roles`, `acl-tokens`, `config-entries`, `intentions`, or `kv/PREFIX`.
@@ -31,7 +32,7 @@ pub struct ReplicationProgress {
 }
 
 /// Status of all replications of a datacenter.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Replication {
     /// Primary datacenter, which owns ACLs, config entries and intentions.

@@ -2,17 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Deserializer, Serialize};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-use crate::{Json, Locality, ServiceId, ServiceName, ServicePort, TextMap};
+use crate::field::null_as_default;
+use crate::{
+    ConnectSettings, Locality, Open, ProxySettings, ServiceId, ServiceKind, ServiceName, ServicePort, Sparse, TextMap,
+};
 
 /// DNS SRV weights of an instance by health status; both default to 1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
 pub struct Weights {
     /// Weight while passing, 1 to 65535.
+    #[serde(default)]
     pub passing: i64,
     /// Weight while a check is warning, 0 to 65535.
+    #[serde(default)]
     pub warning: i64,
 }
 
@@ -23,7 +29,7 @@ impl Default for Weights {
 }
 
 /// Tagged address of an instance, such as `lan` or `wan`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceAddress {
     /// IP address or hostname.
@@ -33,12 +39,12 @@ pub struct ServiceAddress {
 }
 
 /// Service instance on a node, in the format of `/v1/catalog/node/:node`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeService {
     /// Kind such as `connect-proxy` or `mesh-gateway`; empty for ordinary services.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub kind: String,
+    #[serde(skip_serializing_if = "Open::is_empty")]
+    pub kind: Open<ServiceKind>,
     /// Service ID, unique on the node.
     #[serde(rename = "ID")]
     pub id: ServiceId,
@@ -66,10 +72,10 @@ pub struct NodeService {
     pub weights: Weights,
     /// Keep tags that are changed in the catalog during anti-entropy.
     pub enable_tag_override: bool,
-    /// Proxy settings, stored unchanged.
-    pub proxy: Json,
-    /// Service mesh settings, stored unchanged.
-    pub connect: Json,
+    /// Proxy settings.
+    pub proxy: Sparse<ProxySettings>,
+    /// Service mesh settings.
+    pub connect: Sparse<ConnectSettings>,
     /// Region and zone of the instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub locality: Option<Locality>,
@@ -82,44 +88,25 @@ pub struct NodeService {
     pub modify_index: u64,
 }
 
-impl Default for NodeService {
-    fn default() -> Self {
-        Self {
-            kind: String::new(),
-            id: ServiceId::default(),
-            service: ServiceName::default(),
-            tags: Vec::new(),
-            address: String::new(),
-            tagged_addresses: BTreeMap::new(),
-            meta: None,
-            port: 0,
-            ports: Vec::new(),
-            socket_path: String::new(),
-            weights: Weights::default(),
-            enable_tag_override: false,
-            proxy: serde_json::json!({"MeshGateway": {}, "Expose": {}}),
-            connect: serde_json::json!({}),
-            locality: None,
-            peer_name: String::new(),
-            create_index: 0,
-            modify_index: 0,
+impl NodeService {
+    /// Completes a service that a client sent to the catalog, and removes what only peerings may set.
+    pub fn accept_from_client(&mut self) {
+        if self.port == 0 {
+            self.port = crate::default_port(&self.ports);
+        }
+        if self.weights == (Weights { passing: 0, warning: 0 }) {
+            self.weights = Weights::default();
+        }
+        self.peer_name.clear();
+        if self.connect.peer_meta.is_some() {
+            self.connect.peer_meta = None;
         }
     }
-}
 
-impl NodeService {
     /// Returns whether both are equal except for their indexes.
     #[must_use]
     pub fn is_same_definition(&self, other: &Self) -> bool {
         let with_indexes = Self { create_index: other.create_index, modify_index: other.modify_index, ..self.clone() };
         with_indexes == *other
     }
-}
-
-pub(crate) fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Default + Deserialize<'de>,
-{
-    Ok(Option::<T>::deserialize(deserializer)?.unwrap_or_default())
 }

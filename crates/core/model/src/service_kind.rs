@@ -1,12 +1,25 @@
 //! Kinds of services that are proxies or gateways.
 
-/// Service kind of a sidecar proxy.
-pub const CONNECT_PROXY: &str = "connect-proxy";
-/// Service kind of a gateway to services outside of the mesh.
-pub const TERMINATING_GATEWAY: &str = "terminating-gateway";
-/// Service kind of a gateway into the mesh.
-pub const INGRESS_GATEWAY: &str = "ingress-gateway";
-/// Service kind of a gateway to other datacenters.
-pub const MESH_GATEWAY: &str = "mesh-gateway";
-/// Service kind of a gateway into the mesh whose routes are entries of their own.
-pub const API_GATEWAY: &str = "api-gateway";
+crate::field::keywords! {
+    /// Kind of a proxy or gateway. Ordinary services have none.
+    ServiceKind {
+        /// Sidecar proxy.
+        ConnectProxy = "connect-proxy",
+        /// Gateway to services outside of the mesh.
+        TerminatingGateway = "terminating-gateway",
+        /// Gateway into the mesh.
+        IngressGateway = "ingress-gateway",
+        /// Gateway to other datacenters.
+        MeshGateway = "mesh-gateway",
+        /// Gateway into the mesh whose routes are separate entries.
+        ApiGateway = "api-gateway",
+    }
+}
+
+impl ServiceKind {
+    /// Returns whether callers outside of the mesh reach services through it.
+    #[must_use]
+    pub fn is_edge(self) -> bool {
+        matches!(self, Self::IngressGateway | Self::ApiGateway)
+    }
+}

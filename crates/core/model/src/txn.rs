@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{CheckId, HealthCheck, Key, KvChange, KvEntry, Node, NodeId, NodeName, NodeService, ServiceId, SessionId};
 
 /// Operation of a transaction.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub enum TxnOp {
     /// Read or verify an object.
     // Name in existing Raft logs.
@@ -41,7 +42,7 @@ pub enum TxnOp {
 }
 
 /// Operation on a catalog object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub enum ObjectVerb {
     /// Write.
     Set,
@@ -54,7 +55,7 @@ pub enum ObjectVerb {
 }
 
 /// Read-only operation. A transaction that consists only of these is a read.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[expect(missing_docs, reason = "the sentence of a variant explains its fields")]
 pub enum TxnRead {
     /// Read a key, which must exist.
@@ -80,7 +81,7 @@ pub enum TxnRead {
 }
 
 /// Result of an operation.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub enum TxnResult {
     /// Key-value entry; the value is only included if requested.
     #[serde(rename = "KV")]
@@ -94,7 +95,7 @@ pub enum TxnResult {
 }
 
 /// Failure of an operation, which aborts the transaction.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct TxnError {
     /// Index of the operation in the transaction, starting at 0.
@@ -104,7 +105,7 @@ pub struct TxnError {
 }
 
 /// Result of a transaction: the results if all operations succeeded, otherwise all errors.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TxnResponse {
     /// Results in the order of the operations. Deletions have none, prefix reads have any number.
@@ -115,10 +116,10 @@ pub struct TxnResponse {
 
 impl TxnResponse {
     /// Adds the result of an operation.
-    pub fn note(&mut self, op_index: usize, result: Result<Vec<TxnResult>, String>) {
+    pub fn note(&mut self, op_index: usize, result: Result<Vec<TxnResult>, impl std::fmt::Display>) {
         match result {
             Ok(results) => self.results.extend(results),
-            Err(what) => self.errors.push(TxnError { op_index, what }),
+            Err(error) => self.errors.push(TxnError { op_index, what: error.to_string() }),
         }
     }
 

@@ -5,13 +5,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::{HealthCheck, Node, NodeService};
+use crate::{
+    ConnectSettings, HealthCheck, Json, Locality, Node, NodeService, ProxySettings, ServiceAddress, ServicePort,
+    TextMap, Weights, is_default,
+};
 
 /// Service instance with its node and checks, in the format of `/v1/health/service/:service`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct CheckServiceNode {
     /// Node of the instance.
@@ -39,7 +43,7 @@ impl CheckServiceNode {
 }
 
 /// Node with its service instances, in the format of `/v1/catalog/node/:node`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct NodeServices {
     /// Node.
@@ -50,7 +54,7 @@ pub struct NodeServices {
 
 /// Service instance combined with its node, in the format of `/v1/catalog/service/:service`. In JSON the service fields
 /// have the prefix `Service`.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ServiceInstance {
     /// Node of the instance.
@@ -109,4 +113,75 @@ impl Serialize for ServiceInstance {
         row.serialize_field("ModifyIndex", &service.modify_index)?;
         row.end()
     }
+}
+
+/// Service in the format of `/v1/agent/services`.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct AgentService<'a> {
+    #[serde(skip_serializing_if = "str::is_empty")]
+    kind: &'a str,
+    #[serde(rename = "ID")]
+    id: &'a str,
+    service: &'a str,
+    tags: &'a [String],
+    meta: TextMap,
+    port: i64,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    ports: &'a [ServicePort],
+    address: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    socket_path: &'a str,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    tagged_addresses: &'a BTreeMap<String, ServiceAddress>,
+    weights: Weights,
+    enable_tag_override: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Hash of the definition, for blocking queries.
+    pub content_hash: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<ProxySettings>")]
+    proxy: Option<Json>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    connect: Option<&'a ConnectSettings>,
+    datacenter: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<&'a Locality>,
+}
+
+impl<'a> AgentService<'a> {
+    /// Creates the view of a service in this datacenter.
+    #[must_use]
+    pub fn new(service: &'a NodeService, datacenter: &'a str) -> Self {
+        Self {
+            kind: service.kind.as_str(),
+            id: &service.id,
+            service: &service.service,
+            tags: &service.tags,
+            meta: service.meta.clone().unwrap_or_default(),
+            port: service.port,
+            ports: &service.ports,
+            address: &service.address,
+            socket_path: &service.socket_path,
+            tagged_addresses: &service.tagged_addresses,
+            weights: service.weights,
+            enable_tag_override: service.enable_tag_override,
+            content_hash: None,
+            proxy: service.kind.known().map(|_| proxy_json(&service.proxy)),
+            connect: Some(&*service.connect).filter(|connect| !is_default(*connect)),
+            datacenter,
+            locality: service.locality.as_ref(),
+        }
+    }
+}
+
+/// Returns the proxy settings in the format of the agent, which omits missing upstream fields, unlike the catalog.
+fn proxy_json(proxy: &ProxySettings) -> Json {
+    let mut proxy = crate::to_value(proxy);
+    for upstream in proxy.get_mut("Upstreams").and_then(Json::as_array_mut).into_iter().flatten() {
+        if let Json::Object(fields) = upstream {
+            fields.retain(|name, value| name == "DestinationName" || !(value.is_null() || *value == "" || *value == 0));
+        }
+    }
+    proxy
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use filter::{CONNECT, Kind, Leaf, PROXY, Row, any_json};
+use filter::{Kind, Leaf, PROXY, Row, any_json};
 use model::{
     CheckServiceNode, HealthCheck, Intention, Node, NodeService, ServiceAddress, ServiceInstance, ServicePort, TextMap,
     Weights,
@@ -42,7 +42,7 @@ impl Row for IntentionRow<'_> {
             "DestinationNS" => test(Leaf::Text(&intention.destination_ns)),
             "DestinationName" => test(Leaf::Text(&intention.destination_name)),
             "SourceType" => test(Leaf::Text(&intention.source_type)),
-            "Action" => test(Leaf::Text(&intention.action)),
+            "Action" => test(Leaf::Text(intention.action.as_str())),
             "Precedence" => test(Leaf::Int(intention.precedence)),
             "Meta" => any_text(Some(&intention.meta), rest, test),
             _ => test(Leaf::Missing),
@@ -69,24 +69,26 @@ impl Row for NodeRow<'_> {
 impl Row for NodeServiceRow<'_> {
     fn any(&self, path: &[String], test: Test<'_>) -> bool {
         let Some((step, rest)) = path.split_first() else { return test(Leaf::Missing) };
-        let service = self.0;
-        match step.as_str() {
-            "Kind" => test(Leaf::Text(&service.kind)),
-            "ID" => test(Leaf::Text(&service.id)),
-            "Service" => test(Leaf::Text(&service.service)),
-            "Tags" => test(Leaf::Texts(&service.tags)),
-            "Address" => test(Leaf::Text(&service.address)),
-            "TaggedAddresses" => any_address(&service.tagged_addresses, rest, test),
-            "Meta" => any_text(service.meta.as_ref(), rest, test),
-            "Port" => test(Leaf::Int(service.port)),
-            "Ports" => any_port(&service.ports, rest, test),
-            "SocketPath" => test(Leaf::Text(&service.socket_path)),
-            "Weights" => test_weight(service.weights, rest, test),
-            "EnableTagOverride" => test(Leaf::Bool(service.enable_tag_override)),
-            "Proxy" => any_json(Some(&service.proxy), &Kind::Struct(&PROXY), rest, test),
-            "Connect" => any_json(Some(&service.connect), &Kind::Struct(&CONNECT), rest, test),
-            _ => test(Leaf::Missing),
-        }
+        any_of_service(self.0, step, rest, test)
+    }
+}
+
+fn any_of_service(service: &NodeService, field: &str, rest: &[String], test: Test<'_>) -> bool {
+    match field {
+        "Kind" => test(Leaf::Text(service.kind.as_str())),
+        "ID" => test(Leaf::Text(&service.id)),
+        "Service" => test(Leaf::Text(&service.service)),
+        "Tags" => test(Leaf::Texts(&service.tags)),
+        "Address" => test(Leaf::Text(&service.address)),
+        "TaggedAddresses" => any_address(&service.tagged_addresses, rest, test),
+        "Meta" => any_text(service.meta.as_ref(), rest, test),
+        "Port" => test(Leaf::Int(service.port)),
+        "Ports" => any_port(&service.ports, rest, test),
+        "SocketPath" => test(Leaf::Text(&service.socket_path)),
+        "Weights" => test_weight(service.weights, rest, test),
+        "Proxy" => any_serialized(&service.proxy, &Kind::Struct(&PROXY), rest, test),
+        "Connect" => any_serialized(&service.connect, &Kind::Struct(&filter::CONNECT), rest, test),
+        _ => any_serialized(service, &Kind::Struct(&filter::NODE_SERVICE), &[&[field.to_owned()], rest].concat(), test),
     }
 }
 
@@ -97,20 +99,8 @@ impl Row for ServiceInstanceRow<'_> {
         match step.as_str() {
             "ID" | "Node" | "Address" | "Datacenter" | "TaggedAddresses" => NodeRow(node).any(path, test),
             "NodeMeta" => any_text(node.meta.as_ref(), rest, test),
-            "ServiceKind" => test(Leaf::Text(&service.kind)),
-            "ServiceID" => test(Leaf::Text(&service.id)),
             "ServiceName" => test(Leaf::Text(&service.service)),
-            "ServiceTags" => test(Leaf::Texts(&service.tags)),
-            "ServiceAddress" => test(Leaf::Text(&service.address)),
-            "ServiceTaggedAddresses" => any_address(&service.tagged_addresses, rest, test),
-            "ServiceMeta" => any_text(service.meta.as_ref(), rest, test),
-            "ServicePort" => test(Leaf::Int(service.port)),
-            "ServicePorts" => any_port(&service.ports, rest, test),
-            "ServiceWeights" => test_weight(service.weights, rest, test),
-            "ServiceEnableTagOverride" => test(Leaf::Bool(service.enable_tag_override)),
-            "ServiceProxy" => any_json(Some(&service.proxy), &Kind::Struct(&PROXY), rest, test),
-            "ServiceConnect" => any_json(Some(&service.connect), &Kind::Struct(&CONNECT), rest, test),
-            _ => test(Leaf::Missing),
+            other => any_of_service(service, other.strip_prefix("Service").unwrap_or_default(), rest, test),
         }
     }
 }
@@ -135,7 +125,7 @@ impl Row for CheckRow<'_> {
             Some("Node") => test(Leaf::Text(&check.node)),
             Some("CheckID") => test(Leaf::Text(&check.check_id)),
             Some("Name") => test(Leaf::Text(&check.name)),
-            Some("Status") => test(Leaf::Text(&check.status)),
+            Some("Status") => test(Leaf::Text(check.status.as_str())),
             Some("Notes") => test(Leaf::Text(&check.notes)),
             Some("Output") => test(Leaf::Text(&check.output)),
             Some("ServiceID") => test(Leaf::Text(&check.service_id)),
@@ -145,6 +135,11 @@ impl Row for CheckRow<'_> {
             _ => test(Leaf::Missing),
         }
     }
+}
+
+/// Tests a part of a row that filters rarely select, in its JSON form.
+fn any_serialized(value: &impl serde::Serialize, kind: &Kind, rest: &[String], test: Test<'_>) -> bool {
+    any_json(serde_json::to_value(value).ok().as_ref(), kind, rest, test)
 }
 
 fn any_text(map: Option<&TextMap>, rest: &[String], test: Test<'_>) -> bool {

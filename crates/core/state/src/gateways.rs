@@ -2,17 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use model::{
-    ConfigEntry, EntryKind, GatewayLink, INGRESS_GATEWAY, IngressFields, Json, Named, TERMINATING_GATEWAY,
-    TerminatingFields, WILDCARD,
-};
+use model::entry::EntryBody;
+use model::{ConfigEntry, EntryKind, GatewayLink, Named, ServiceKind, WILDCARD};
 
 use crate::view::View;
 
 /// Name of the servers' own service, which wildcards exclude.
 const SERVERS: &str = "consul";
-/// Protocol of services without a configured protocol.
-const PROTOCOL_DEFAULT: &str = "tcp";
 
 impl View {
     /// Returns the services behind a gateway, sorted by name and port. Empty if the gateway has no config entry.
@@ -42,13 +38,7 @@ impl View {
     /// Returns the configured protocol of a service.
     #[must_use]
     pub fn protocol_of(&self, service: &str) -> String {
-        let own = self.config_entry(EntryKind::ServiceDefaults, service).map(|entry| entry.text("Protocol"));
-        if let Some(own) = own.filter(|own| !own.is_empty()) {
-            return own.to_owned();
-        }
-        let global = self.config_entry(EntryKind::ProxyDefaults, "global");
-        let global = global.and_then(|entry| entry.fields.get("Config")?.get("protocol"));
-        global.and_then(Json::as_str).filter(|text| !text.is_empty()).unwrap_or(PROTOCOL_DEFAULT).to_owned()
+        model::entry::protocol(self.entry(service), self.entry("global")).to_owned()
     }
 
     fn links_of(&self, entry: &ConfigEntry) -> Vec<GatewayLink> {
@@ -63,7 +53,8 @@ impl View {
             for instance in self.instances() {
                 let name: &str = &instance.service.service;
                 // Instances are sorted by name, so equal names are adjacent.
-                let speaks = link.gateway_kind != INGRESS_GATEWAY || link.protocol == self.protocol_of(name);
+                let speaks =
+                    link.gateway_kind != ServiceKind::IngressGateway || link.protocol == self.protocol_of(name);
                 if name == last || !speaks || !self.is_ordinary(name) {
                     continue;
                 }
@@ -98,43 +89,36 @@ impl View {
 
 /// Returns the links in a config entry, without expanding wildcards.
 fn written_links(entry: &ConfigEntry) -> Vec<GatewayLink> {
-    let base = |kind: &str, service: &str| GatewayLink {
+    let base = |kind: ServiceKind, service: &str| GatewayLink {
         gateway: Named { name: entry.name.clone() },
         service: Named { name: service.to_owned() },
-        gateway_kind: kind.to_owned(),
+        gateway_kind: kind.into(),
         create_index: entry.modify_index,
         modify_index: entry.modify_index,
         ..GatewayLink::default()
     };
-    match entry.kind {
-        EntryKind::TerminatingGateway => {
-            let services = entry.read::<TerminatingFields>().services.into_iter();
+    match &entry.body {
+        EntryBody::TerminatingGateway(gateway) => {
+            let services = gateway.services.iter().cloned();
             services
                 .map(|service| GatewayLink {
                     ca_file: service.ca_file,
                     cert_file: service.cert_file,
                     key_file: service.key_file,
                     sni: service.sni,
-                    ..base(TERMINATING_GATEWAY, &service.name)
+                    ..base(ServiceKind::TerminatingGateway, &service.name)
                 })
                 .collect()
         }
-        EntryKind::IngressGateway => {
-            let listeners = entry.read::<IngressFields>().listeners.into_iter();
-            listeners
-                .flat_map(|listener| {
-                    listener
-                        .services
-                        .into_iter()
-                        .map(move |service| (listener.port, listener.protocol.clone(), service))
-                })
-                .map(|(port, protocol, service)| GatewayLink {
-                    port,
-                    protocol,
-                    hosts: service.hosts,
-                    ..base(INGRESS_GATEWAY, &service.name)
-                })
-                .collect()
+        EntryBody::IngressGateway(gateway) => {
+            let all = gateway.listeners.iter().flat_map(|it| it.services.iter().map(move |service| (it, service)));
+            all.map(|(listener, service)| GatewayLink {
+                port: listener.port,
+                protocol: listener.protocol.clone(),
+                hosts: service.hosts.to_vec(),
+                ..base(ServiceKind::IngressGateway, &service.name)
+            })
+            .collect()
         }
         _ => Vec::new(),
     }

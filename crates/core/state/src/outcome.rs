@@ -28,10 +28,30 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    pub(crate) fn from_result(result: Result<bool, String>) -> Self {
+    pub(crate) fn from_result(result: Result<bool, Rejection>) -> Self {
         match result {
             Ok(done) => Self::Bool(done),
-            Err(text) => Self::Error(text),
+            Err(rejection) => Self::Error(rejection.to_string()),
         }
     }
+}
+
+/// Reason why a command changes nothing. Clients see its text, which is Consul's where Consul has one.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Rejection {
+    /// The node or service that an object belongs to is not in the catalog.
+    #[error("Missing {0} registration")]
+    Unregistered(&'static str),
+    /// The described object does not exist.
+    #[error("{0} doesn't exist")]
+    NotFound(String),
+    /// An object has changed since the index in a compare-and-set operation.
+    #[error("failed to {verb} {object}, index is stale")]
+    Stale { verb: &'static str, object: String },
+    /// The command contradicts the current state.
+    #[error("{0}")]
+    Conflict(String),
+    /// The command is invalid in any state.
+    #[error("{0}")]
+    Invalid(String),
 }

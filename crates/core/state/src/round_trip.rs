@@ -5,6 +5,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use model::Keyword as _;
 use model::{
     AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken, AutopilotChange, AutopilotConfig, Blob,
     CaRoot, CheckServiceNode, ConfigEntry, Coordinate, Deregistration, EntryKind, ExportVersion, HealthCheck,
@@ -170,8 +171,8 @@ fn service(a: u8, b: u8) -> NodeService {
     let name = ["web", "db", "WEB"][usize::from(b % 3)];
     let mut service = NodeService { id: format!("s{}", b % 4).into(), service: name.into(), ..NodeService::default() };
     if a.is_multiple_of(3) {
-        service.kind = "connect-proxy".to_owned();
-        service.proxy = json!({"DestinationServiceName": name});
+        service.kind = "connect-proxy".into();
+        service.proxy = serde_json::from_value(json!({"DestinationServiceName": name})).unwrap();
     }
     service
 }
@@ -181,7 +182,7 @@ fn checks(a: u8, b: u8) -> Vec<HealthCheck> {
     let check = |check_id: &str, service_id: String| HealthCheck {
         node: node.as_str().into(),
         check_id: check_id.into(),
-        status: ["passing", "warning", "critical"][usize::from(b % 3)].to_owned(),
+        status: ["passing", "warning", "critical"][usize::from(b % 3)].into(),
         service_id: service_id.as_str().into(),
         ..HealthCheck::default()
     };
@@ -343,9 +344,9 @@ fn command(store: &Store, (kind, a, b): Step) -> Command {
             Command::Autopilot(AutopilotChange { config, cas: None, is_initial: false })
         }
         25 => {
-            let fields = json!({"Protocol": format!("p{b}")}).as_object().cloned().unwrap_or_default();
+            let fields = json!({"Meta": {"b": b}});
             let kind = EntryKind::ALL[usize::from(a) % EntryKind::ALL.len()];
-            let entry = ConfigEntry { kind, name: format!("e{}", a % 3), fields, create_index: 0, modify_index: 0 };
+            let entry = ConfigEntry::from_fields(kind, &format!("e{}", a % 3), &fields).unwrap();
             Command::PutConfigEntry(PutConfigEntry { entry, cas: None })
         }
         26 => match b % 2 {

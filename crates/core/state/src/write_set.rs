@@ -11,6 +11,8 @@
 
 use std::collections::BTreeSet;
 
+use model::ProxySettings;
+use model::entry::EntryBody;
 use model::{
     CheckId, ConfigEntry, Deregistration, EntryKind, HealthCheck, Json, NodeName, NodeService, PreparedQuery,
     Registration, SERF_CHECK_ID, ServiceId, ServiceName, TxnOp,
@@ -114,13 +116,13 @@ impl WriteSet {
             self.insert(Object::Service(CONSUL_SERVICE.into()));
         }
         // A proxy can take over the checks of the instance behind it.
-        if let Some(behind) = service.proxy.get("DestinationServiceID").and_then(Json::as_str) {
-            self.change_service(contents, behind);
+        if !service.proxy.destination_service_id.is_empty() {
+            self.change_service(contents, &service.proxy.destination_service_id);
         }
         if service.meta.as_ref().is_some_and(|meta| meta.contains_key(model::mesh_pod::POD_UID)) {
             self.insert(Object::MeshPod);
         }
-        if contains_code(&service.proxy) {
+        if proxy_has_code(&service.proxy) {
             self.insert(Object::ProxyCode);
         }
     }
@@ -188,7 +190,7 @@ impl WriteSet {
             Command::PreparedQueryDeletion { id } => set.stored_query(tables, id),
             Command::PutConfigEntry(body) => {
                 set.put_config_entry(&body.entry);
-                set.remove_config_entry(tables, body.entry.kind, &body.entry.name);
+                set.remove_config_entry(tables, body.entry.kind(), &body.entry.name);
             }
             Command::DeleteConfigEntry(body) => set.remove_config_entry(tables, body.kind, &body.name),
             Command::PutIntention(given) => set.intention(tables, &given.id, &given.destination_name),
@@ -333,12 +335,12 @@ impl WriteSet {
 
     /// Adds the effects of writing a config entry, which do not depend on the state.
     pub fn put_config_entry(&mut self, entry: &ConfigEntry) {
-        self.insert(Object::ConfigEntry(entry.kind, entry.name.clone()));
+        self.insert(Object::ConfigEntry(entry.kind(), entry.name.clone()));
         if has_code(entry) {
             self.insert(Object::ProxyCode);
         }
         // The discovery chain of the service contains the settings of its targets.
-        if matches!(entry.kind, EntryKind::ServiceRouter | EntryKind::ServiceSplitter | EntryKind::ServiceResolver) {
+        if matches!(entry.kind(), EntryKind::ServiceRouter | EntryKind::ServiceSplitter | EntryKind::ServiceResolver) {
             self.0.extend(targets(entry).map(|target| Object::RevealedService(target.into())));
         }
     }
@@ -414,17 +416,29 @@ impl NodeContents for CatalogNode<'_> {
 
 /// Returns the services to which a router, splitter or resolver sends traffic.
 fn targets(entry: &ConfigEntry) -> impl Iterator<Item = &str> {
-    let field = |name: &str| entry.fields.get(name).into_iter();
-    let routes = field("Routes").filter_map(Json::as_array).flatten().filter_map(|route| route.get("Destination"));
-    let splits = field("Splits").filter_map(Json::as_array).flatten();
-    let failovers = || field("Failover").filter_map(Json::as_object).flat_map(|subsets| subsets.values());
-    let listed = failovers().filter_map(|failover| failover.get("Targets")?.as_array()).flatten();
-    let all = routes.chain(splits).chain(field("Redirect")).chain(failovers()).chain(listed);
-    all.filter_map(|target| target.get("Service")?.as_str()).filter(|name| !name.is_empty())
+    let all: Vec<&String> = match &entry.body {
+        EntryBody::ServiceRouter(router) => {
+            router.routes.iter().filter_map(|route| Some(&route.destination.as_ref()?.service)).collect()
+        }
+        EntryBody::ServiceSplitter(splitter) => splitter.splits.iter().map(|split| &split.service).collect(),
+        EntryBody::ServiceResolver(resolver) => {
+            let listed = resolver.failover.values().flat_map(|it| &it.targets).map(|target| &target.service);
+            let failovers = resolver.failover.values().map(|failover| &failover.service);
+            resolver.redirect.iter().map(|redirect| &redirect.service).chain(failovers).chain(listed).collect()
+        }
+        _ => Vec::new(),
+    };
+    all.into_iter().map(String::as_str).filter(|name| !name.is_empty())
+}
+
+/// Returns whether the settings of a proxy contain [`Object::ProxyCode`].
+fn proxy_has_code(proxy: &ProxySettings) -> bool {
+    // Most services are not proxies.
+    !model::is_default(proxy) && serde_json::to_value(proxy).as_ref().map_or(true, contains_code)
 }
 
 fn has_code(entry: &ConfigEntry) -> bool {
-    entry.fields.iter().any(|(name, value)| is_code(name, value))
+    entry.fields().iter().any(|(name, value)| is_code(name, value))
 }
 
 /// Returns whether the settings of a proxy contain [`Object::ProxyCode`] at any depth.

@@ -98,7 +98,7 @@ mod tests {
         let intention = |source: &str, action: &str| Intention {
             source_name: source.to_owned(),
             destination_name: "api".to_owned(),
-            action: action.to_owned(),
+            action: action.into(),
             ..Intention::default()
         };
         let intentions = [("api".to_owned(), vec![intention("cart", "deny"), intention("*", "")])].into();

@@ -2,7 +2,6 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use serde_json::{Value as Json, json};
 
 /// Annotations that request Envoy, with their values. The second one is that of consul-k8s.
 pub const REQUESTS: [(&str, &str); 2] =
@@ -38,17 +37,20 @@ pub struct Upstream {
 
 impl Upstream {
     /// Returns the upstream in the format of a proxy's registration.
-    pub(crate) fn json(&self) -> Json {
-        json!({
-            "DestinationType": self.kind, "DestinationName": self.name, "Datacenter": self.datacenter,
-            "LocalBindPort": self.port,
-        })
+    pub(crate) fn settings(&self) -> model::Upstream {
+        let Self { kind, name, datacenter, port } = self.clone();
+        model::Upstream {
+            destination_type: kind,
+            destination_name: name,
+            datacenter,
+            local_bind_port: port,
+            ..Default::default()
+        }
     }
 
-    pub(crate) fn of(json: &Json) -> Self {
-        let text = |name: &str| json[name].as_str().unwrap_or_default().to_owned();
-        let port = json["LocalBindPort"].as_i64().unwrap_or_default();
-        Self { kind: text("DestinationType"), name: text("DestinationName"), datacenter: text("Datacenter"), port }
+    pub(crate) fn of(upstream: &model::Upstream) -> Self {
+        let model::Upstream { destination_type, destination_name, datacenter, local_bind_port, .. } = upstream.clone();
+        Self { kind: destination_type, name: destination_name, datacenter, port: local_bind_port }
     }
 }
 
@@ -117,6 +119,8 @@ pub(crate) fn port(pod: &Pod, annotation: &str, text: &str) -> Result<i32, Strin
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn pod(annotation: &str, value: &str) -> Pod {

@@ -10,8 +10,7 @@ pub mod to_kubernetes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{CONNECT_PROXY, Deregistration, HealthCheck, NodeService, Registration, Status, TextMap};
-use serde_json::json;
+use model::{Deregistration, HealthCheck, NodeService, Registration, ServiceKind, Status, TextMap};
 
 use envoy::Upstream;
 
@@ -83,7 +82,7 @@ pub fn present(services: &[&NodeService], checks: &[HealthCheck], owner: &str) -
             meta,
             proxy_for: proxy_for(service),
             // An instance without its check must be registered again.
-            ready: check.is_some_and(|check| check.status == Status::Passing.as_str()),
+            ready: check.is_some_and(|check| check.status.as_str() == Status::Passing.as_str()),
         };
         if check.is_some() {
             ours.insert(id, instance);
@@ -113,24 +112,24 @@ fn proxy(instance: &Instance) -> NodeService {
     let Some(ProxyFor { service, id, address, port, upstreams }) = &instance.proxy_for else {
         return NodeService::default();
     };
-    let mut proxy = json!({
-        "DestinationServiceName": service, "DestinationServiceID": id,
-        "LocalServiceAddress": address, "LocalServicePort": port,
-    });
-    if !upstreams.is_empty() {
-        proxy["Upstreams"] = upstreams.iter().map(Upstream::json).collect();
-    }
-    NodeService { kind: CONNECT_PROXY.into(), proxy, ..NodeService::default() }
+    let proxy = model::ProxySettings {
+        destination_service_name: service.clone(),
+        destination_service_id: id.clone(),
+        local_service_address: address.clone(),
+        local_service_port: *port,
+        upstreams: upstreams.iter().map(Upstream::settings).collect(),
+        ..Default::default()
+    };
+    NodeService { kind: ServiceKind::ConnectProxy.into(), proxy: proxy.into(), ..NodeService::default() }
 }
 
 fn proxy_for(service: &NodeService) -> Option<ProxyFor> {
-    let text = |name: &str| service.proxy[name].as_str().unwrap_or_default().to_owned();
-    (service.kind == CONNECT_PROXY).then(|| ProxyFor {
-        service: text("DestinationServiceName"),
-        id: text("DestinationServiceID"),
-        address: text("LocalServiceAddress"),
-        port: service.proxy["LocalServicePort"].as_i64().unwrap_or_default(),
-        upstreams: service.proxy["Upstreams"].as_array().into_iter().flatten().map(Upstream::of).collect(),
+    (service.kind == ServiceKind::ConnectProxy).then(|| ProxyFor {
+        service: service.proxy.destination_service_name.clone(),
+        id: service.proxy.destination_service_id.clone(),
+        address: service.proxy.local_service_address.clone(),
+        port: service.proxy.local_service_port,
+        upstreams: service.proxy.upstreams.iter().map(Upstream::of).collect(),
     })
 }
 
@@ -157,7 +156,7 @@ pub fn registration(node: &str, id: &str, instance: &Instance) -> Registration {
             node: node.into(),
             check_id: check_id(id).as_str().into(),
             name: "Kubernetes readiness".to_owned(),
-            status: status.as_str().to_owned(),
+            status: status.into(),
             output: output.to_owned(),
             service_id: id.into(),
             service_name: instance.name.as_str().into(),

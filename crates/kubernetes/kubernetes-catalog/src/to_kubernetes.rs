@@ -64,7 +64,7 @@ pub fn objects(
         if let Ok(address) = address.parse::<IpAddr>()
             && (1..=65535).contains(&row.service.port)
         {
-            let healthy = row.checks.iter().all(|check| check.status != Status::Critical.as_str());
+            let healthy = row.checks.iter().all(|check| check.status.as_str() != Status::Critical.as_str());
             groups.entry((address.is_ipv6(), row.service.port)).or_default().push((address, healthy));
         }
     }

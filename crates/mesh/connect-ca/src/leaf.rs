@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use model::{ConfigEntry, IngressFields, MeshCa};
+use model::{ConfigEntry, MeshCa};
 use rcgen::string::Ia5String;
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair,
@@ -251,8 +251,8 @@ fn is_of_server(name: &str, datacenter: &str) -> bool {
 
 /// Returns whether a gateway serves a name: one of its `Hosts`, or one that DNS answers for gateways.
 fn is_of_gateway(name: &str, entry: &ConfigEntry) -> bool {
-    let listeners = entry.read::<IngressFields>().listeners;
-    let mut hosts = listeners.iter().flat_map(|listener| &listener.services).flat_map(|service| &service.hosts);
+    let listeners = entry.get::<model::entry::IngressGateway>().into_iter().flat_map(|gateway| &gateway.listeners);
+    let mut hosts = listeners.flat_map(|listener| &listener.services).flat_map(|service| &service.hosts);
     name.starts_with("*.ingress.")
         || hosts.any(|host| host.split(':').next().is_some_and(|it| it.eq_ignore_ascii_case(name)))
 }

@@ -39,8 +39,7 @@ fn sign(ca: &MeshCa, identity: &Identity, names: &[&str]) -> Result<IssuedCertif
     let (_, request) = new_request(identity, &names, &[[127, 0, 0, 1].into()])?;
     let hosts =
         json!({"Listeners": [{"Services": [{"Hosts": ["Shop.example.com:8443", "*.dc2.consul", "a:/svc/db"]}]}]});
-    let entry = json!({"Kind": "ingress-gateway", "Name": "edge", "Fields": hosts});
-    let entry: model::ConfigEntry = serde_json::from_value(entry).expect("an entry");
+    let entry = model::ConfigEntry::from_fields(model::EntryKind::IngressGateway, "edge", &hosts).expect("an entry");
     let gateway = Some(&entry).filter(|_| *identity == service(ca, "edge"));
     let signing = Signing { datacenter: "dc1", gateway, serial: 7, index: 9, now: SystemTime::now() };
     SigningRequest::read(&request)?.sign(ca, &signing)

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use connect_ca::Identity;
 use model::{
-    CONNECT_PROXY, CheckId, CheckServiceNode, EntryKind, ExportVersion, HealthCheck, ImportedService, MESH_GATEWAY,
-    NodeService, PeerMeta, ServiceName, Status,
+    CheckId, CheckServiceNode, EntryKind, ExportVersion, HealthCheck, ImportedService, NodeService, Open, PeerMeta,
+    ProxySettings, ServiceKind, ServiceName, Status,
 };
-use serde_json::json;
+
 use state::{Instance, Source, View};
 
 /// The exports to one peer.
@@ -23,7 +23,7 @@ pub struct Exporter<'a> {
 
 /// Returns the mesh gateways of the datacenter.
 pub fn mesh_gateways(view: &View) -> impl Iterator<Item = &Arc<Instance>> {
-    view.instances().filter(|instance| instance.service.kind == MESH_GATEWAY)
+    view.instances().filter(|instance| instance.service.kind == ServiceKind::MeshGateway)
 }
 
 impl<'a> Exporter<'a> {
@@ -47,7 +47,7 @@ impl<'a> Exporter<'a> {
         let of_mesh = self.proxies(service).next().map_or(0, |_| {
             let parts =
                 (self.view.index_of(Source::Mesh(service)), &self.gateway_indexes, protocol, &self.trust_domain);
-            let digest = model::digest::sha256(json!(parts).to_string());
+            let digest = model::digest::sha256(serde_json::to_string(&parts).unwrap_or_default());
             digest.as_ref().iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
         });
         ExportVersion(self.view.index_of(Source::Service(service)), of_mesh)
@@ -74,10 +74,7 @@ impl<'a> Exporter<'a> {
             protocol: protocol.to_owned(),
         };
         for row in &mut mesh_instances {
-            let connect = &mut Arc::make_mut(&mut row.service).connect;
-            let mut fields = connect.as_object().cloned().unwrap_or_default();
-            fields.insert(PeerMeta::KEY.to_owned(), json!(meta));
-            *connect = fields.into();
+            Arc::make_mut(&mut row.service).connect.peer_meta = Some(meta.clone());
         }
         ImportedService {
             service: service.clone(),
@@ -99,38 +96,38 @@ fn in_front_of(service: &ServiceName, gateway: &Instance, is_up: bool) -> CheckS
     let own = row(gateway);
     let (address, port) = own.address(true).unwrap_or_default();
     let proxy = NodeService {
-        kind: CONNECT_PROXY.to_owned(),
+        kind: ServiceKind::ConnectProxy.into(),
         id: format!("{service}-sidecar-proxy-{}", gateway.service.id).into(),
         service: format!("{service}-sidecar-proxy").into(),
         address: address.to_owned(),
         port,
         weights: gateway.service.weights,
-        proxy: json!({"DestinationServiceName": service}),
+        proxy: ProxySettings { destination_service_name: service.to_string(), ..ProxySettings::default() }.into(),
         ..NodeService::default()
     };
-    let of_gateway = own.checks.first().map_or(Status::Passing.as_str(), |check| &check.status);
-    let status = if is_up { of_gateway } else { Status::Critical.as_str() };
+    let of_gateway = own.checks.first().map_or(Status::Passing.into(), |check| check.status.clone());
+    let status = if is_up { of_gateway } else { Status::Critical.into() };
     let checks = vec![Arc::new(check_of(gateway, &proxy, status))];
     CheckServiceNode { node: Arc::clone(&gateway.node), service: Arc::new(proxy), checks }
 }
 
 /// Combines the checks of an instance into one with the worst status. As in Consul, peers do not see the single checks.
 fn overall_check(instance: &Instance) -> Option<HealthCheck> {
-    let rank = |status: &str| match status {
-        "passing" => 0,
-        "critical" => 2,
-        _ => 1,
+    let rank = |status: &Open<Status>| match status.known() {
+        Some(Status::Passing) => 0,
+        Some(Status::Warning) | None => 1,
+        Some(Status::Critical) => 2,
     };
     let worst = instance.checks.iter().max_by_key(|check| rank(&check.status))?;
-    Some(check_of(instance, &instance.service, &worst.status))
+    Some(check_of(instance, &instance.service, worst.status.clone()))
 }
 
-fn check_of(instance: &Instance, service: &NodeService, status: &str) -> HealthCheck {
+fn check_of(instance: &Instance, service: &NodeService, status: Open<Status>) -> HealthCheck {
     HealthCheck {
         node: instance.node.node.clone(),
         check_id: CheckId::new(format!("{}:overall-check", service.id)),
         name: "overall-check".to_owned(),
-        status: status.to_owned(),
+        status,
         service_id: service.id.clone(),
         service_name: service.service.clone(),
         service_tags: service.tags.clone(),

@@ -220,7 +220,7 @@ fn read_row(row: &CheckServiceNode) -> Option<(String, Pod, Services)> {
     // A missing list has no ports.
     let ports = |name: &str| list(name).filter_map(|port| port.parse().ok()).collect();
     let addresses = [service.address.as_str()].into_iter().chain(list(mesh_pod::OTHER_ADDRESSES));
-    let passing = |check: &std::sync::Arc<model::HealthCheck>| check.status == Status::Passing.as_str();
+    let passing = |check: &std::sync::Arc<model::HealthCheck>| check.status.as_str() == Status::Passing.as_str();
     let pod = Pod {
         node: meta(mesh_pod::KUBERNETES_NODE).or_else(|| meta(mesh_pod::ENVOY_NODE)).unwrap_or_default(),
         namespace: meta(mesh_pod::NAMESPACE).unwrap_or_default(),
@@ -233,7 +233,7 @@ fn read_row(row: &CheckServiceNode) -> Option<(String, Pod, Services)> {
         },
         addresses: addresses.filter_map(|address| address.parse().ok()).collect(),
         service: service.mesh_destination()?.to_string(),
-        port: service.proxy["LocalServicePort"].as_u64().and_then(|port| port.try_into().ok()).unwrap_or_default(),
+        port: service.proxy.local_service_port.try_into().unwrap_or_default(),
         is_ready: row.checks.iter().all(passing),
         datacenter: row.node.datacenter.clone(),
     };

@@ -49,14 +49,14 @@ fn route_of(resolver: &ChainResolver) -> Route<'_> {
 
 /// Chooses by weight, and leaves in `chance` a random number for the next split.
 fn choose<'a>(splits: &'a [ChainSplit], chance: &mut f64) -> Option<&'a ChainSplit> {
-    let total: f64 = splits.iter().map(|split| split.weight).sum();
+    let total: f64 = splits.iter().map(|split| split.weight.0).sum();
     let mut left = *chance * total;
-    for split in splits.iter().filter(|split| split.weight > 0.0) {
-        if left < split.weight {
-            *chance = left / split.weight;
+    for split in splits.iter().filter(|split| split.weight.0 > 0.0) {
+        if left < split.weight.0 {
+            *chance = left / split.weight.0;
             return Some(split);
         }
-        left -= split.weight;
+        left -= split.weight.0;
     }
     splits.last()
 }

@@ -181,8 +181,9 @@ mod tests {
     use super::*;
 
     fn policy(sources: &Json, allows_by_default: bool) -> Policy {
-        let mut entry = Intention { destination_name: "api".to_owned(), ..Intention::default() }.new_entry();
-        entry.fields.insert("Sources".to_owned(), sources.clone());
+        let entry =
+            model::ConfigEntry::from_fields(model::EntryKind::ServiceIntentions, "api", &json!({"Sources": sources}))
+                .unwrap();
         // The servers compute the precedence when an entry is written.
         let stored = |it: Intention| Intention { precedence: it.computed_precedence(), ..it };
         Policy::new(entry.intentions().into_iter().map(stored).collect(), allows_by_default)

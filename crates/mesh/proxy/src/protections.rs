@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use model::protection::{Enforcer, Program, limit, setting, upstream_config};
-use model::{CONNECT_PROXY, Json, merge_central_config};
+use model::entry::{Mesh, is_http};
+use model::protection::{Enforcer, Program, decode, limit, setting};
+use model::{FreeForm, Json, MergedProxy, ServiceKind, merge_central_config, upstream_config};
 use tokio::time::timeout;
 
-use crate::central::{CentralConfig, Entries};
+use crate::central::CentralConfig;
 use crate::limits::HANDSHAKE_TIMEOUT;
 
 /// The settings of a service, and its open connections.
@@ -35,22 +36,23 @@ impl Protections {
         *self.registered.lock().unwrap_or_else(PoisonError::into_inner) = settings;
     }
 
-    /// Returns the entries, the registered settings, and both merged.
-    async fn current(&self) -> Result<(Entries, Arc<Json>, Json), String> {
+    /// Returns the `mesh` entry, the merged settings, and the `Config` of an upstream. Settings that cannot be decoded
+    /// refuse all connections.
+    async fn current(&self, upstream: &str) -> Result<(Mesh, MergedProxy, FreeForm), String> {
         let entries = timeout(HANDSHAKE_TIMEOUT, self.central.current()).await.ok().flatten();
         let entries = entries.ok_or("the config entries of the service have not been read yet")?;
         let registered = Arc::clone(&self.registered.lock().unwrap_or_else(PoisonError::into_inner));
-        let (own, all) = (entries.of_service(&self.service).as_object(), entries.proxy_defaults.as_object());
-        let settings = merge_central_config(&registered, own, all);
-        Ok((entries, registered, settings))
+        let (registered, own) = (read(&registered)?, read(entries.of_service(&self.service))?);
+        let settings = merge_central_config(&registered, &own, &read(&entries.proxy_defaults)?);
+        Ok((read(&entries.mesh)?, settings, upstream_config(&registered, &own, upstream)))
     }
 
     /// Admits a connection of a caller.
     pub(crate) async fn admit_caller(&self) -> Result<Permit, String> {
-        let (entries, _, settings) = self.current().await?;
-        let is_http = matches!(setting(&settings["Config"], "protocol").as_str(), Some("http" | "http2" | "grpc"));
-        refuse(enforcer(&settings, &entries).blocks_callers(is_http))?;
-        self.count(None, limit(&settings["Config"], "max_inbound_connections"))
+        let (mesh, settings, _) = self.current("").await?;
+        let is_http = setting(&settings.proxy.config, "protocol").as_str().is_some_and(is_http);
+        refuse(enforcer(&settings, &mesh).blocks_callers(is_http))?;
+        self.count(None, limit(&settings.proxy.config, "max_inbound_connections"))
     }
 
     /// Admits a connection to an upstream.
@@ -58,9 +60,8 @@ impl Protections {
     /// # Errors
     /// Fails when a limit is reached, or a setting cannot be enforced.
     pub async fn admit_call(&self, upstream: &str) -> Result<Permit, String> {
-        let (entries, registered, settings) = self.current().await?;
-        let config = upstream_config(&registered, entries.of_service(&self.service), upstream);
-        refuse(enforcer(&settings, &entries).blocks_upstream(&config, false))?;
+        let (mesh, settings, config) = self.current(upstream).await?;
+        refuse(enforcer(&settings, &mesh).blocks_upstream(&config, false))?;
         // The proxy does not see requests, so each connection counts as one.
         let limits =
             ["max_connections", "max_concurrent_requests"].map(|name| limit(&setting(&config, "limits"), name));
@@ -72,7 +73,7 @@ impl Protections {
     /// # Errors
     /// Fails when the `mesh` entry forbids it.
     pub async fn check_outside(&self) -> Result<(), String> {
-        match self.current().await?.0.mesh["TransparentProxy"]["MeshDestinationsOnly"] == true {
+        match self.current("").await?.0.transparent_proxy.mesh_destinations_only {
             true => {
                 Err("the destination is outside of the mesh, and the mesh entry has MeshDestinationsOnly".to_owned())
             }
@@ -93,8 +94,13 @@ impl Protections {
     }
 }
 
-fn enforcer<'a>(settings: &'a Json, entries: &'a Entries) -> Enforcer<'a> {
-    Enforcer { program: Program::BuiltIn, kind: CONNECT_PROXY, settings, mesh: &entries.mesh }
+/// Decodes settings or a config entry; null is the default.
+pub(crate) fn read<T: serde::de::DeserializeOwned>(document: &Json) -> Result<T, String> {
+    decode(document).map_err(|error| format!("cannot decode the settings of the proxy: {error}"))
+}
+
+fn enforcer<'a>(settings: &'a MergedProxy, mesh: &'a Mesh) -> Enforcer<'a> {
+    Enforcer { program: Program::BuiltIn, kind: ServiceKind::ConnectProxy, settings, mesh }
 }
 
 fn refuse(setting: Option<String>) -> Result<(), String> {

@@ -9,8 +9,8 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::ProxyConfig;
 use crate::follow::pause;
+use crate::{ProxyConfig, protections};
 
 /// Interval after which a proxy that registers itself does so again, for agents that have lost it.
 const REGISTER_INTERVAL: Duration = Duration::from_secs(30);
@@ -33,7 +33,8 @@ pub async fn services(client: &Client, is_wanted: impl Fn(&Json) -> bool) -> Res
 /// Fails unless the service has exactly one sidecar.
 pub async fn sidecar_of(client: &Client, instance: &str) -> Result<String, String> {
     let is_sidecar = |service: &Json| {
-        service["Kind"] == model::CONNECT_PROXY && service["Proxy"]["DestinationServiceID"] == instance
+        service["Kind"] == model::ServiceKind::ConnectProxy.as_str()
+            && service["Proxy"]["DestinationServiceID"] == instance
     };
     match services(client, is_sidecar).await?.as_slice() {
         [] => Err(format!(
@@ -77,7 +78,9 @@ pub async fn with_defaults(client: &Client, mut registration: Json) -> Result<Js
         found.map(|found| found.rows.unwrap_or_default()).map_err(|error| error.to_string())
     };
     let (own, all) = (read("service-defaults", service).await?, read("proxy-defaults", "global").await?);
-    registration["Proxy"] = model::merge_central_config(&registration["Proxy"], own.as_object(), all.as_object());
+    let (own, all) = (protections::read(&own)?, protections::read(&all)?);
+    let merged = model::merge_central_config(&protections::read(&registration["Proxy"])?, &own, &all);
+    registration["Proxy"] = model::to_value(&merged.proxy);
     Ok(registration)
 }
 
@@ -150,7 +153,7 @@ impl SelfRegistration {
             suffix => format!("{service}-proxy-{suffix}"),
         };
         let body = json!({
-            "Kind": model::CONNECT_PROXY,
+            "Kind": model::ServiceKind::ConnectProxy.as_str(),
             "ID": id,
             "Name": format!("{service}-proxy"),
             "Address": host,

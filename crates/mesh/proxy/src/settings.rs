@@ -118,13 +118,13 @@ impl ProxyConfig {
     /// Fails when it is not a proxy, or has settings that only Envoy supports.
     pub fn of_registration(service: &Json) -> Result<Self, String> {
         let id = service["ID"].as_str().unwrap_or_default();
-        let is_gateway = service["Kind"] == model::MESH_GATEWAY;
-        if !is_gateway && service["Kind"] != model::CONNECT_PROXY {
+        let is_gateway = service["Kind"] == model::ServiceKind::MeshGateway.as_str();
+        if !is_gateway && service["Kind"] != model::ServiceKind::ConnectProxy.as_str() {
             return Err(format!("service {id:?} is neither a sidecar proxy nor a mesh gateway; others need Envoy"));
         }
         let proxy =
             ProxySettings::deserialize(&service["Proxy"]).map_err(|error| format!("service {id:?}: {error}"))?;
-        if proxy.mode == "transparent" {
+        if proxy.mode == model::ProxyMode::Transparent {
             return Err(format!("service {id:?} needs transparent mode, which this proxy does not support: use Envoy"));
         }
         let config = &service["Proxy"]["Config"];

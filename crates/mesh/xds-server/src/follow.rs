@@ -284,7 +284,11 @@ impl InputQuery {
             }
             InputKey::Gateways { datacenter } => {
                 let query = Query::AllHealth { tags: Vec::new(), passing: false, meta: Default::default() };
-                Some((datacenter.clone(), query, format!("Service.Kind == {:?}", model::MESH_GATEWAY)))
+                Some((
+                    datacenter.clone(),
+                    query,
+                    format!("Service.Kind == {:?}", model::ServiceKind::MeshGateway.as_str()),
+                ))
             }
         }
     }

@@ -33,10 +33,6 @@ pub use status::Proxies;
 /// Versions of Envoy that the tests run.
 pub const SUPPORTED_VERSIONS: [&str; 1] = [model::ENVOY_VERSION];
 
-/// Kinds of services that Envoy can be.
-const ENVOY_KINDS: [&str; 5] =
-    [model::CONNECT_PROXY, model::MESH_GATEWAY, model::INGRESS_GATEWAY, model::API_GATEWAY, model::TERMINATING_GATEWAY];
-
 /// Parts of the agent that the streams of all proxies share.
 pub struct Shared {
     /// The servers.
@@ -68,7 +64,7 @@ impl Shared {
             || Status::new(Code::NotFound, format!("no service with the ID {id:?} is registered with this agent"));
         let (service, exposed_checks) = self.local.with_registry(|registry| {
             let service = Arc::clone(&registry.services().get(&ServiceId::from(id)).ok_or_else(unknown)?.service);
-            let instance = service.proxy["DestinationServiceID"].as_str().unwrap_or_default().to_owned();
+            let instance = service.proxy.destination_service_id.clone();
             let checks = registry.checks().values();
             let destination = service.mesh_destination();
             let checks = checks.filter(|entry| destination.as_ref() == Some(&entry.check.service_name));
@@ -94,7 +90,8 @@ impl Shared {
             return own.clone();
         }
         let of_registrations: Vec<Token> = self.local.with_registry(|registry| {
-            let gateways = registry.services().values().filter(|it| it.service.kind == model::TERMINATING_GATEWAY);
+            let gateways =
+                registry.services().values().filter(|it| it.service.kind == model::ServiceKind::TerminatingGateway);
             let named = gateways.filter(|it| model::same_name(&it.service.service, proxy));
             named.map(|it| it.token.clone()).filter(|token| !token.secret().is_empty()).collect()
         });
@@ -108,7 +105,7 @@ impl Shared {
 
     /// Returns the proxy of a registration.
     fn proxy(&self, service: Arc<NodeService>, exposed_checks: Vec<ExposedPath>) -> Result<Proxy, Status> {
-        if !ENVOY_KINDS.contains(&service.kind.as_str()) {
+        if service.kind.known().is_none() {
             let text = format!("service {:?} is neither a sidecar proxy nor a gateway", &*service.id);
             return Err(Status::new(Code::Unimplemented, text));
         }

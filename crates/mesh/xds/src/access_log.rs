@@ -1,30 +1,32 @@
 //! Access logs of proxies (`AccessLogs` in `proxy-defaults`).
 
-use model::{ACCESS_LOG_FIELDS, Json};
+use model::{ACCESS_LOG_FIELDS, AccessLogKind, AccessLogs, Json};
 use serde_json::json;
 
-use crate::envoy::{extension, text};
+use crate::envoy::extension;
 
 /// Returns the loggers for these settings; none if access logs are off.
-pub(crate) fn access_logs(settings: &Json) -> Json {
-    if settings["Enabled"] != true {
+pub(crate) fn access_logs(settings: &AccessLogs) -> Json {
+    // Listeners have no logs of their own.
+    let AccessLogs { enabled, disable_listener_logs: _, kind, path, json_format, text_format } = settings;
+    if !enabled {
         return json!([]);
     }
-    let format = match (text(settings, "TextFormat"), text(settings, "JSONFormat")) {
+    let format = match (text_format.as_str(), json_format.as_str()) {
         ("", "") => json!({"json_format": ACCESS_LOG_FIELDS.into_iter().collect::<std::collections::BTreeMap<_, _>>()}),
         ("", format) => json!({"json_format": serde_json::from_str::<Json>(format).unwrap_or_default()}),
         (format, _) => json!({"text_format": format!("{}\n", format.trim_end_matches('\n'))}),
     };
-    let logger = match text(settings, "Type") {
-        "file" => {
+    let logger = match kind.known() {
+        Some(AccessLogKind::File) => {
             let message = "envoy.extensions.access_loggers.file.v3.FileAccessLog";
-            extension("file", message, json!({"path": text(settings, "Path"), "log_format": format}))
+            extension("file", message, json!({"path": path, "log_format": format}))
         }
-        "stderr" => {
+        Some(AccessLogKind::Stderr) => {
             let message = "envoy.extensions.access_loggers.stream.v3.StderrAccessLog";
             extension("stderr", message, json!({"log_format": format}))
         }
-        _ => {
+        Some(AccessLogKind::Stdout) | None => {
             let message = "envoy.extensions.access_loggers.stream.v3.StdoutAccessLog";
             extension("stdout", message, json!({"log_format": format}))
         }

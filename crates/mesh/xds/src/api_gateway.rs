@@ -3,119 +3,134 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::protection::{is_set, limit};
-use model::{API_GATEWAY, EntryKind, Json, common_host, merge_header_changes};
+use model::entry::{
+    ApiGateway, ApiListener, HeaderChanges, HeaderComparison, HeaderCondition, HeaderFilter, HeaderMatch, HttpMatch,
+    HttpRoute, HttpRule, HttpService, JwtRequirement, ListenerPolicy, ListenerTls, PathComparison, QueryComparison,
+    QueryCondition, QueryMatch, Reference, RequestFilters, ResponseFilters, RetryFilter, RouteDestination, RuleMatch,
+    ServiceTls, TcpRoute, TimeoutFilter, TlsParameters, TrafficChanges,
+};
+use model::{EntryKind, Json, common_host, is_default};
 use serde_json::json;
 
-use crate::clusters::duration;
-use crate::envoy::{all_of, any, extension, list, secret, text, tls_parameters};
+use crate::envoy::{all_of, any, extension, parameters_of, secret, tls_parameters};
 use crate::gateway::{self, Destination, GatewayListener, ServerTls, Traffic};
-use crate::inputs::InputKey;
+
 use crate::intentions::HTTP_FILTER;
 use crate::paths::PathRule;
-use crate::snapshot::{Snapshot, is_http};
+use crate::snapshot::Snapshot;
 use crate::{jwt, routes};
 
 /// Name of the filter that checks the tokens which a route requires.
 const CLAIMS_FILTER: &str = "jwt_claims";
 
-/// Returns the routes of a kind that belong to a listener, or to any listener of the gateway.
-fn bound(snapshot: &Snapshot<'_>, kind: EntryKind, listener: Option<&str>) -> Vec<Json> {
-    let is_parent = |parent: &Json| {
-        matches!(text(parent, "Kind"), "" | API_GATEWAY)
-            && text(parent, "Name") == snapshot.service
-            && listener.is_none_or(|listener| ["", listener].contains(&text(parent, "SectionName")))
-    };
-    let routes = snapshot.inputs.json(&InputKey::ConfigEntries { kind });
-    let routes = routes.as_array().into_iter().flatten();
-    routes.filter(|route| list(route, "Parents").iter().any(is_parent)).cloned().collect()
+/// Returns whether a route belongs to a listener, or to any listener of the gateway.
+fn is_bound(snapshot: &Snapshot<'_>, parents: &[Reference], listener: Option<&str>) -> bool {
+    parents.iter().any(|parent| parent.names(&snapshot.service, listener))
+}
+
+fn http_routes(snapshot: &Snapshot<'_>, listener: Option<&str>) -> Vec<HttpRoute> {
+    let all = snapshot.inputs.entries::<HttpRoute>().into_iter().map(|(_, route)| route);
+    all.filter(|route| is_bound(snapshot, &route.parents, listener)).collect()
+}
+
+fn tcp_routes(snapshot: &Snapshot<'_>, listener: Option<&str>) -> Vec<TcpRoute> {
+    let all = snapshot.inputs.entries::<TcpRoute>().into_iter().map(|(_, route)| route);
+    all.filter(|route| is_bound(snapshot, &route.parents, listener)).collect()
 }
 
 pub(crate) fn destinations(snapshot: &Snapshot<'_>) -> Vec<Destination> {
-    let defaults = gateway::entry(snapshot, EntryKind::ApiGateway)["Defaults"].take();
-    let http = bound(snapshot, EntryKind::HttpRoute, None);
-    let of_rules = http.iter().flat_map(|route| list(route, "Rules")).flat_map(|rule| list(rule, "Services"));
-    let tcp = bound(snapshot, EntryKind::TcpRoute, None);
-    let services = of_rules.chain(tcp.iter().flat_map(|route| list(route, "Services")));
-    services.map(|service| Destination::new(text(service, "Name"), &service["Limits"], &defaults)).collect()
+    let defaults = gateway::entry::<ApiGateway>(snapshot).defaults;
+    let (http, tcp) = (http_routes(snapshot, None), tcp_routes(snapshot, None));
+    let of_http = http.iter().flat_map(|it| &it.rules).flat_map(|rule| &rule.services).map(|it| (&it.name, &it.limits));
+    let services = of_http.chain(tcp.iter().flat_map(|route| &route.services).map(|it| (&it.name, &it.limits)));
+    services.map(|(name, limits)| Destination::new(name, limits.as_ref(), defaults.as_ref())).collect()
 }
 
 /// Returns the certificates that the listeners use.
-pub(crate) fn certificates(gateway: &Json) -> Vec<(EntryKind, String)> {
-    let listeners = list(gateway, "Listeners").iter();
-    listeners.flat_map(|listener| list(&listener["TLS"], "Certificates")).filter_map(certificate).collect()
+pub(crate) fn certificates(gateway: &ApiGateway) -> Vec<(EntryKind, String)> {
+    gateway.listeners.iter().flat_map(|listener| &listener.tls.certificates).filter_map(certificate).collect()
 }
 
-fn certificate(reference: &Json) -> Option<(EntryKind, String)> {
-    let kind = match text(reference, "Kind") {
-        "" => EntryKind::InlineCertificate,
-        kind => kind.parse().ok()?,
-    };
-    Some((kind, text(reference, "Name").to_owned()))
+fn certificate(reference: &Reference) -> Option<(EntryKind, String)> {
+    Some((reference.certificate_kind()?, reference.name.clone()))
+}
+
+fn headers_kb_max(listener: &ApiListener) -> Option<u64> {
+    listener.max_request_headers_kb.filter(|limit| *limit > 0)
+}
+
+fn token_of(policy: Option<&ListenerPolicy>) -> Option<&JwtRequirement> {
+    JwtRequirement::given(policy?.jwt.as_ref())
 }
 
 pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
-    let gateway = gateway::entry(snapshot, EntryKind::ApiGateway);
+    let gateway: ApiGateway = gateway::entry(snapshot);
     let mut listeners = Vec::new();
     // Listeners without TLS share their port: only the host name in a request tells them apart.
-    let mut plain: BTreeMap<i64, Vec<&Json>> = BTreeMap::new();
-    for listener in list(&gateway, "Listeners") {
-        let (Some(port), name) = (listener["Port"].as_i64(), text(listener, "Name")) else { continue };
-        let tls = tls(listener, &gateway);
+    let mut plain: BTreeMap<i64, Vec<&ApiListener>> = BTreeMap::new();
+    for listener in &gateway.listeners {
+        let ApiListener { name, hostname, port, protocol: _, tls, enforced, default, max_request_headers_kb: _ } =
+            listener;
+        let tls = server_tls(tls, &gateway);
         let (blocked_by, tls) = (tls.as_ref().err().copied(), tls.unwrap_or_default());
-        let headers_kb_max = limit(listener, "MaxRequestHeadersKB");
-        let (host_names, traffic, blocked_by) = if !is_http(text(listener, "Protocol")) {
-            let routes = bound(snapshot, EntryKind::TcpRoute, Some(name));
-            let service = routes.first().and_then(|route| list(route, "Services").first());
-            let Some(service) = service else { continue };
-            let needs_token = ["Override", "Default"].iter().any(|policy| is_set(&listener[policy]["JWT"]));
-            let refused = refusal(&[&gateway, service]).or(needs_token.then_some("JWT of a TCP listener"));
-            (Vec::new(), Traffic::Connections(text(service, "Name").to_owned()), blocked_by.or(refused))
+        let (host_names, traffic, blocked_by) = if !listener.is_http() {
+            let routes = tcp_routes(snapshot, Some(name));
+            let Some(service) = routes.first().and_then(|route| route.services.first()) else { continue };
+            let needs_token = token_of(enforced.as_ref()).or(token_of(default.as_ref())).is_some();
+            let refused = refusal(&gateway, &[], &[&service.tls]).or(needs_token.then_some("JWT of a TCP listener"));
+            (Vec::new(), Traffic::Connections(service.name.clone()), blocked_by.or(refused))
         } else if tls.is_none() && blocked_by.is_none() {
-            plain.entry(port).or_default().push(listener);
+            plain.entry(*port).or_default().push(listener);
             continue;
         } else {
-            let host_names = Some(text(listener, "Hostname")).filter(|name| !matches!(*name, "" | "*"));
-            (host_names.map(str::to_owned).into_iter().collect(), requests(snapshot, &gateway, &[listener]), blocked_by)
+            let host_names = Some(hostname.clone()).filter(|name| !matches!(name.as_str(), "" | "*"));
+            (Vec::from_iter(host_names), requests(snapshot, &gateway, &[listener]), blocked_by)
         };
-        let name = name.to_owned();
+        let (name, port, headers_kb_max) = (name.clone(), *port, headers_kb_max(listener));
         listeners.push(GatewayListener { name, port, host_names, tls, traffic, headers_kb_max, blocked_by });
     }
     listeners.extend(plain.into_iter().map(|(port, group)| {
-        let name = group.first().map(|listener| text(listener, "Name").to_owned()).unwrap_or_default();
+        let name = group.first().map(|listener| listener.name.clone()).unwrap_or_default();
         let traffic = requests(snapshot, &gateway, &group);
-        let headers_kb_max = group.iter().filter_map(|listener| limit(listener, "MaxRequestHeadersKB")).min();
+        let headers_kb_max = group.iter().copied().filter_map(headers_kb_max).min();
         GatewayListener { name, port, host_names: Vec::new(), tls: None, traffic, headers_kb_max, blocked_by: None }
     }));
     listeners
 }
 
 /// Returns the TLS settings of a listener, or the setting that it cannot serve.
-fn tls(listener: &Json, gateway: &Json) -> Result<Option<ServerTls>, &'static str> {
-    let blocks @ [own, common] = [&listener["TLS"], &gateway["TLS"]];
-    let entries = list(own, "Certificates").iter().filter_map(certificate);
+fn server_tls(own: &ListenerTls, gateway: &ApiGateway) -> Result<Option<ServerTls>, &'static str> {
+    let ListenerTls { certificates: references, sds, max_version, min_version, cipher_suites } = own.clone();
+    let entries = references.iter().filter_map(certificate);
     let mut certificates: Vec<Json> = entries.map(|(kind, name)| secret(&gateway::secret_name(kind, &name))).collect();
-    if certificates.is_empty() || !own["SDS"].is_null() {
-        certificates = Vec::from_iter(gateway::external_certificate(&blocks)?);
+    if certificates.is_empty() || sds.is_some() {
+        certificates = Vec::from_iter(gateway::external_certificate(&[sds.as_ref(), gateway.tls.sds.as_ref()])?);
     }
+    let own = TlsParameters {
+        tls_min_version: min_version,
+        tls_max_version: max_version,
+        cipher_suites,
+        ecdh_curves: Vec::new(),
+    };
     if certificates.is_empty() {
-        return if is_set(own) || common["Enabled"] == true { Err("TLS without Certificates") } else { Ok(None) };
+        let asks_for_tls = !references.is_empty() || !is_default(&own) || gateway.tls.enabled;
+        return if asks_for_tls { Err("TLS without Certificates") } else { Ok(None) };
     }
-    Ok(Some(ServerTls { certificates, parameters: tls_parameters(&blocks) }))
+    Ok(Some(ServerTls { certificates, parameters: tls_parameters(&[own, parameters_of(&gateway.tls)]) }))
 }
 
 /// Returns the filters and virtual hosts of listeners with one port.
-fn requests(snapshot: &Snapshot<'_>, gateway: &Json, listeners: &[&Json]) -> Traffic {
+fn requests(snapshot: &Snapshot<'_>, gateway: &ApiGateway, listeners: &[&ApiListener]) -> Traffic {
     let (mut hosts, mut providers) = (BTreeMap::<String, Vec<Rule>>::new(), BTreeSet::new());
     for listener in listeners {
-        for route in bound(snapshot, EntryKind::HttpRoute, Some(text(listener, "Name"))) {
+        for route in http_routes(snapshot, Some(&listener.name)) {
             let mut rules = Vec::new();
-            for rule in list(&route, "Rules") {
+            for rule in &route.rules {
                 let tokens = required_tokens(listener, rule);
-                providers.extend(tokens.iter().flat_map(|requirement| jwt::provider_names(requirement)));
-                rules.extend(envoy_routes(snapshot, rule, refusal(&[gateway]), &tokens));
+                providers.extend(tokens.iter().copied().flat_map(jwt::provider_names));
+                rules.extend(envoy_routes(snapshot, gateway, rule, &tokens));
             }
-            for host in host_names(text(listener, "Hostname"), list(&route, "Hostnames")) {
+            for host in host_names(&listener.hostname, &route.hostnames) {
                 hosts.entry(host).or_default().extend(rules.iter().cloned());
             }
         }
@@ -132,17 +147,17 @@ fn requests(snapshot: &Snapshot<'_>, gateway: &Json, listeners: &[&Json]) -> Tra
 }
 
 /// Returns the requirements that all requests of a rule must meet. Those of the rule replace the listener's `Default`.
-fn required_tokens<'j>(listener: &'j Json, rule: &'j Json) -> Vec<&'j Json> {
-    let own = Some(&rule["Filters"]["JWT"]).filter(|own| is_set(own)).unwrap_or(&listener["Default"]["JWT"]);
-    let of_services = list(rule, "Services").iter().map(|service| &service["Filters"]["JWT"]);
-    of_services.chain([own, &listener["Override"]["JWT"]]).filter(|requirement| is_set(requirement)).collect()
+fn required_tokens<'e>(listener: &'e ApiListener, rule: &'e HttpRule) -> Vec<&'e JwtRequirement> {
+    let own = JwtRequirement::given(rule.filters.jwt.as_ref()).or(token_of(listener.default.as_ref()));
+    let of_services = rule.services.iter().map(|service| JwtRequirement::given(service.filters.jwt.as_ref()));
+    of_services.chain([own, token_of(listener.enforced.as_ref())]).flatten().collect()
 }
 
 /// Returns the host names that both the listener and the route have.
-fn host_names(listener: &str, route: &[Json]) -> Vec<String> {
-    let any = [Json::from("*")];
+fn host_names(listener: &str, route: &[String]) -> Vec<String> {
+    let any = ["*".to_owned()];
     let route = if route.is_empty() { &any } else { route };
-    route.iter().filter_map(Json::as_str).filter_map(|route| common_host(listener, route)).collect()
+    route.iter().filter_map(|route| common_host(listener, route)).collect()
 }
 
 type Rank = (u8, Reverse<usize>, bool, Reverse<usize>, Reverse<usize>, bool);
@@ -156,24 +171,28 @@ struct Rule {
 }
 
 /// Returns the routes of a rule: one for each way to match it and for each group of its services.
-fn envoy_routes(snapshot: &Snapshot<'_>, rule: &Json, refused: Option<&'static str>, tokens: &[&Json]) -> Vec<Rule> {
-    let services = list(rule, "Services");
-    let filters = services.iter().flat_map(|service| [service, &service["Filters"]]).chain([&rule["Filters"]]);
-    let refused = refused.or_else(|| refusal(&filters.collect::<Vec<_>>()));
-    let (claims, everything) = (claims(tokens), [json!({})]);
+fn envoy_routes(
+    snapshot: &Snapshot<'_>,
+    gateway: &ApiGateway,
+    rule: &HttpRule,
+    tokens: &[&JwtRequirement],
+) -> Vec<Rule> {
+    let services = &*rule.services;
+    let filters: Vec<_> = services.iter().map(|service| &service.filters).chain([&rule.filters]).collect();
+    let refused = refusal(gateway, &filters, &services.iter().map(|service| &service.tls).collect::<Vec<_>>());
+    let (claims, everything) = (claims(tokens), [RuleMatch::default()]);
     let mut all = Vec::new();
-    for condition in Some(list(rule, "Matches")).filter(|matches| !matches.is_empty()).unwrap_or(&everything) {
+    for condition in Some(&*rule.matches).filter(|matches| !matches.is_empty()).unwrap_or(&everything) {
         for Group { services, filters, bound } in groups(services) {
             let (destination, action) = (destination(rule, filters), action(snapshot, services));
             let whole = conditions(condition, "").remove(0);
-            for http in conditions(condition, text(&destination, "PrefixRewrite")) {
+            for http in conditions(condition, &destination.prefix_rewrite) {
                 // The groups of a rule must stay in their order.
                 let rank = rank(if bound.is_some() { &whole } else { &http });
-                let definition = json!({"Match": {"HTTP": http}, "Destination": destination});
                 let mut route = match (refused, &action) {
-                    (Some(cause), _) => routes::response(&definition, 501, cause),
-                    (None, None) => routes::response(&definition, 503, "this route has no service"),
-                    (None, Some(action)) => routes::route(&definition, action.clone()),
+                    (Some(cause), _) => routes::response(&http, 501, cause),
+                    (None, None) => routes::response(&http, 503, "this route has no service"),
+                    (None, Some(action)) => routes::route(&http, &destination, action.clone()),
                 };
                 let fraction = |bound| json!({"default_value": {"numerator": bound, "denominator": "MILLION"}});
                 route["match"]["runtime_fraction"] = bound.map(fraction).into();
@@ -189,16 +208,16 @@ fn envoy_routes(snapshot: &Snapshot<'_>, rule: &Json, refused: Option<&'static s
 }
 
 /// Returns the route that keeps other spellings of a protected path away from more general routes.
-fn other_spellings(mut http: Json) -> Option<Rule> {
+fn other_spellings(http: HttpMatch) -> Option<Rule> {
     let (mut rank, pattern) = (rank(&http), PathRule::of(&http).other_spellings()?);
     // It follows the routes of its rule.
     rank.5 = true;
-    (http["PathExact"], http["PathPrefix"], http["PathRegex"]) = (Json::Null, Json::Null, pattern.into());
+    let http = HttpMatch { path_exact: String::new(), path_prefix: String::new(), path_regex: pattern, ..http };
     Some(Rule { rank, route: routes::ambiguous(routes::matcher(&http)) })
 }
 
 /// Returns the settings of a route for the filter that checks tokens; `None` if it needs none.
-fn claims(tokens: &[&Json]) -> Option<Json> {
+fn claims(tokens: &[&JwtRequirement]) -> Option<Json> {
     let conditions: Vec<Json> = tokens.iter().filter_map(|requirement| jwt::permission(requirement)).collect();
     let policy = (!conditions.is_empty())
         .then(|| json!({"permissions": [all_of(conditions)], "principals": [{"any": true}]}))?;
@@ -208,134 +227,152 @@ fn claims(tokens: &[&Json]) -> Option<Json> {
 
 /// Services of a rule that share a route of Envoy.
 struct Group<'j> {
-    services: &'j [Json],
+    services: &'j [HttpService],
     /// Filters that replace those of the rule.
-    filters: &'j Json,
+    filters: Option<&'j RequestFilters>,
     /// Millionths of the requests that go to this group or an earlier one; `None` for the only group.
     bound: Option<u32>,
 }
 
 /// Returns one group with all services, unless some have filters that only a route can have.
-fn groups(services: &[Json]) -> Vec<Group<'_>> {
-    let needs_route =
-        |it: &Json| ["URLRewrite", "RetryFilter", "TimeoutFilter"].iter().any(|name| is_set(&it["Filters"][name]));
+fn groups<'e>(services: &'e [HttpService]) -> Vec<Group<'e>> {
+    let needs_route = |HttpService { filters, .. }: &HttpService| {
+        set(filters.url_rewrite.as_ref()).is_some()
+            || set(filters.retry_filter.as_ref()).is_some()
+            || set(filters.timeout_filter.as_ref()).is_some()
+    };
     if !services.iter().any(needs_route) {
-        return vec![Group { services, filters: &Json::Null, bound: None }];
+        return vec![Group { services, filters: None, bound: None }];
     }
     let (total, mut sum) = (services.iter().map(weight).sum::<f64>(), 0.0);
-    let group = |service| {
+    let group = |service: &'e HttpService| {
         sum += weight(service);
         let bound = Some((sum / total * 1e6).round() as u32);
-        Group { services: std::slice::from_ref(service), filters: &service["Filters"], bound }
+        Group { services: std::slice::from_ref(service), filters: Some(&service.filters), bound }
     };
     services.iter().map(group).collect()
 }
 
-fn weight(service: &Json) -> f64 {
-    service["Weight"].as_f64().filter(|weight| *weight > 0.0).unwrap_or(1.0)
+fn set<T: Default + PartialEq>(filter: Option<&T>) -> Option<&T> {
+    filter.filter(|filter| !is_default(*filter))
+}
+
+fn weight(service: &HttpService) -> f64 {
+    service.weight.max(1) as f64
 }
 
 /// Returns why requests are refused: they would need a check that is not done.
-fn refusal(settings: &[&Json]) -> Option<&'static str> {
-    let has = |name: &str| {
-        settings.iter().any(|settings| !matches!(&settings[name], Json::Null) && settings[name] != json!([]))
-    };
-    let has_authorization = settings.iter().any(|settings| settings["ExtAuthz"]["Enabled"] == true);
-    // The gateway's own block is the default of its listeners.
-    let has_certificate_service = settings.iter().any(|it| it["Listeners"].is_null() && !it["TLS"]["SDS"].is_null());
+fn refusal(gateway: &ApiGateway, filters: &[&RequestFilters], tls: &[&Option<ServiceTls>]) -> Option<&'static str> {
+    let mut authorizations = filters.iter().map(|it| &it.ext_authz).chain([&gateway.ext_authz]).flatten();
     let causes = [
-        (has_authorization, "this route needs external authorization, which is not supported"),
-        (has("ExtProc"), "this route needs external processing, which is not supported"),
-        (has_certificate_service, "this route needs TLS.SDS, which is not supported"),
+        (authorizations.any(|it| it.enabled), "this route needs external authorization, which is not supported"),
+        (
+            filters.iter().any(|it| !it.ext_proc.is_empty()),
+            "this route needs external processing, which is not supported",
+        ),
+        (tls.iter().copied().flatten().any(|it| it.sds.is_some()), "this route needs TLS.SDS, which is not supported"),
     ];
     causes.into_iter().find(|(applies, _)| *applies).map(|(_, cause)| cause)
 }
 
-/// Returns a match in the form of `service-router` entries. A replaced prefix needs two: `/api/x` must become `/x`, not `//x`.
-fn conditions(condition: &Json, rewrite: &str) -> Vec<Json> {
-    let way = |match_: &Json, prefix: &str| match text(match_, "Match") {
-        "exact" => format!("{prefix}Exact"),
-        "prefix" => format!("{prefix}Prefix"),
-        "suffix" => format!("{prefix}Suffix"),
-        "regex" => format!("{prefix}Regex"),
-        _ => format!("{prefix}Present"),
-    };
-    let value = |match_: &Json| {
-        let value = if text(match_, "Match") == "present" { true.into() } else { match_["Value"].clone() };
-        json!({"Name": match_["Name"], way(match_, ""): value, "Invert": match_["Invert"]})
-    };
-    let values = |field: &str| list(condition, field).iter().map(value).collect::<Vec<_>>();
-    let method = Some(text(condition, "Method")).filter(|method| !method.is_empty());
-    let mut http =
-        json!({"Header": values("Headers"), "QueryParam": values("Query"), "Methods": Vec::from_iter(method)});
-    let path = text(&condition["Path"], "Value");
-    if path.is_empty() {
-        return vec![http];
+fn header_match(HeaderCondition { comparison, name, value, invert }: HeaderCondition) -> HeaderMatch {
+    let header = HeaderMatch { name, invert, ..HeaderMatch::default() };
+    match comparison {
+        HeaderComparison::Exact => HeaderMatch { exact: value, ..header },
+        HeaderComparison::Prefix => HeaderMatch { prefix: value, ..header },
+        HeaderComparison::Suffix => HeaderMatch { suffix: value, ..header },
+        HeaderComparison::Regex => HeaderMatch { regex: value, ..header },
+        HeaderComparison::Present | HeaderComparison::Unset => HeaderMatch { present: true, ..header },
     }
-    if text(&condition["Path"], "Match") == "prefix" && rewrite.ends_with('/') && !path.ends_with('/') {
-        let mut below = http.clone();
-        below["PathPrefix"] = format!("{path}/").into();
-        http["PathExact"] = path.into();
-        return vec![http, below];
-    }
-    http[way(&condition["Path"], "Path")] = path.into();
-    vec![http]
 }
 
-fn rank(http: &Json) -> Rank {
-    let paths = ["PathExact", "PathRegex", "PathPrefix"].map(|field| text(http, field).len());
-    let (kind, length) = match paths {
+fn query_match(QueryCondition { comparison, name, value }: QueryCondition) -> QueryMatch {
+    let parameter = QueryMatch { name, ..QueryMatch::default() };
+    match comparison {
+        QueryComparison::Exact => QueryMatch { exact: value, ..parameter },
+        QueryComparison::Regex => QueryMatch { regex: value, ..parameter },
+        QueryComparison::Present | QueryComparison::Unset => QueryMatch { present: true, ..parameter },
+    }
+}
+
+/// Returns a match in the form of `service-router` entries. A replaced prefix needs two: `/api/x` must become `/x`, not `//x`.
+fn conditions(RuleMatch { headers, method, path, query }: &RuleMatch, rewrite: &str) -> Vec<HttpMatch> {
+    let http = HttpMatch {
+        header: headers.iter().cloned().map(header_match).collect(),
+        query_param: query.iter().cloned().map(query_match).collect(),
+        methods: Vec::from_iter(Some(method.clone()).filter(|method| !method.is_empty())),
+        ..HttpMatch::default()
+    };
+    let value = path.value.clone();
+    match path.comparison {
+        PathComparison::Prefix if !value.is_empty() && rewrite.ends_with('/') && !value.ends_with('/') => {
+            let below = HttpMatch { path_prefix: format!("{value}/"), ..http.clone() };
+            vec![HttpMatch { path_exact: value, ..http }, below]
+        }
+        PathComparison::Prefix => vec![HttpMatch { path_prefix: value, ..http }],
+        PathComparison::Exact => vec![HttpMatch { path_exact: value, ..http }],
+        PathComparison::Regex => vec![HttpMatch { path_regex: value, ..http }],
+        PathComparison::Unset => vec![http],
+    }
+}
+
+fn rank(http: &HttpMatch) -> Rank {
+    let (kind, length) = match [&http.path_exact, &http.path_regex, &http.path_prefix].map(String::len) {
         [0, 0, prefix] => (2, prefix),
         [0, pattern, _] => (1, pattern),
         [exact, ..] => (0, exact),
     };
-    let count = |field: &str| Reverse(list(http, field).len());
-    (kind, Reverse(length), list(http, "Methods").is_empty(), count("Header"), count("QueryParam"), false)
+    (kind, Reverse(length), http.methods.is_empty(), Reverse(http.header.len()), Reverse(http.query_param.len()), false)
 }
 
 /// Returns the changes of a rule in the form of `service-router` entries.
-fn destination(rule: &Json, of_service: &Json) -> Json {
-    let filters = &rule["Filters"];
-    let filter = |name: &str| Some(&of_service[name]).filter(|own| is_set(own)).unwrap_or(&filters[name]);
-    let mut destination = filter("RetryFilter").clone();
-    if !destination.is_object() {
-        destination = json!({});
+fn destination(rule: &HttpRule, of_service: Option<&RequestFilters>) -> RouteDestination {
+    let levels = || of_service.into_iter().chain([&rule.filters]);
+    let RetryFilter { num_retries, retry_on, retry_on_status_codes, retry_on_connect_failure } =
+        levels().find_map(|it| set(it.retry_filter.as_ref())).cloned().unwrap_or_default();
+    let TimeoutFilter { request_timeout, idle_timeout } =
+        levels().find_map(|it| set(it.timeout_filter.as_ref())).cloned().unwrap_or_default();
+    let TrafficChanges { request_headers, response_headers } = header_changes(&rule.filters, &rule.response_filters);
+    RouteDestination {
+        request_timeout,
+        idle_timeout,
+        prefix_rewrite: levels().find_map(|it| set(it.url_rewrite.as_ref())).cloned().unwrap_or_default().path,
+        num_retries,
+        retry_on_connect_failure,
+        retry_on_status_codes: retry_on_status_codes.to_vec(),
+        retry_on: retry_on.to_vec(),
+        request_headers,
+        response_headers,
+        ..RouteDestination::default()
     }
-    destination["PrefixRewrite"] = filter("URLRewrite")["Path"].clone();
-    for field in ["RequestTimeout", "IdleTimeout"] {
-        destination[field] = duration(&filter("TimeoutFilter")[field]);
-    }
-    destination["RequestHeaders"] = header_changes(filters);
-    destination["ResponseHeaders"] = header_changes(&rule["ResponseFilters"]);
-    destination
 }
 
 /// Joins the header filters of a rule or service.
-fn header_changes(filters: &Json) -> Json {
-    let all = list(filters, "Headers");
-    let maps = |field: &str| -> Json {
-        let entries = all.iter().filter_map(|filter| filter[field].as_object()).flatten();
-        entries.map(|(name, value)| (name.clone(), value.clone())).collect::<serde_json::Map<_, _>>().into()
+fn header_changes(request: &RequestFilters, response: &ResponseFilters) -> TrafficChanges {
+    let joined = |filters: &[HeaderFilter]| {
+        let mut all = HeaderChanges::default();
+        for HeaderFilter { add, remove, set } in filters.iter().cloned() {
+            all.add.extend(add.unwrap_or_default());
+            all.set.extend(set.unwrap_or_default());
+            all.remove.extend_from_slice(&remove);
+        }
+        Some(all)
     };
-    let removed: Vec<&Json> = all.iter().flat_map(|filter| list(filter, "Remove")).collect();
-    json!({"Add": maps("Add"), "Set": maps("Set"), "Remove": removed})
+    TrafficChanges { request_headers: joined(&request.headers), response_headers: joined(&response.headers) }
 }
 
 /// Returns where requests go; `None` without a service.
-fn action(snapshot: &Snapshot<'_>, services: &[Json]) -> Option<Json> {
+fn action(snapshot: &Snapshot<'_>, services: &[HttpService]) -> Option<Json> {
     let mut clusters = Vec::new();
     // The shares of a service are hundredths of a percent.
     let scale = (crate::limits::WEIGHTS_MAX / (services.iter().map(weight).sum::<f64>() * 10_000.0)).min(1.0);
     for service in services {
-        let Some(chain) = snapshot.chain_of(text(service, "Name")) else { continue };
+        let Some(chain) = snapshot.chain_of(&service.name) else { continue };
         let weight = weight(service) * scale;
         for (name, share, of_split) in routes::shares(chain) {
             let mut cluster = json!({"name": name, "weight": (weight * share * 100.0).round()});
-            let changes = json!({
-                "RequestHeaders": header_changes(&service["Filters"]),
-                "ResponseHeaders": header_changes(&service["ResponseFilters"]),
-            });
-            routes::add_header_changes(&mut cluster, &merge_header_changes(&changes, &of_split));
+            let changes = header_changes(&service.filters, &service.response_filters);
+            routes::add_header_changes(&mut cluster, &changes.then(&of_split));
             clusters.push(cluster);
         }
     }
@@ -344,6 +381,8 @@ fn action(snapshot: &Snapshot<'_>, services: &[Json]) -> Option<Json> {
 
 #[cfg(test)]
 mod tests {
+    use model::protection::decode;
+
     use super::*;
 
     #[test]
@@ -360,8 +399,8 @@ mod tests {
     fn a_replaced_prefix_leaves_one_slash() {
         let condition = json!({"Path": {"Match": "prefix", "Value": "/api"}});
         let paths = |rewrite: &str| -> Vec<String> {
-            let path = |http: Json| format!("{}{}", text(&http, "PathExact"), text(&http, "PathPrefix"));
-            conditions(&condition, rewrite).into_iter().map(path).collect()
+            let path = |http: HttpMatch| http.path_exact + &http.path_prefix;
+            conditions(&decode(&condition).unwrap(), rewrite).into_iter().map(path).collect()
         };
         assert_eq!(paths("/"), ["/api", "/api/"]);
         assert_eq!(paths("/v2"), ["/api"]);
@@ -374,7 +413,7 @@ mod tests {
         let short = json!({"PathPrefix": "/"});
         let with_method = json!({"PathPrefix": "/", "Methods": ["GET"]});
         let mut all = [&short, &long, &with_method, &exact];
-        all.sort_by_key(|http| rank(http));
+        all.sort_by_key(|http| rank(&decode(http).unwrap()));
         assert_eq!(all, [&exact, &long, &with_method, &short]);
     }
 }

@@ -24,7 +24,11 @@ pub(crate) fn of(extension: &Extension) -> Option<ExternalAuthorization> {
 /// Returns the locations of the services that the proxy asks, each with its protocol.
 fn targets(snapshot: &Snapshot<'_>) -> Vec<(AuthorizationTarget, &'static str)> {
     let of_services = terminating_gateway::settings_of_services(snapshot);
-    let all = of_services.iter().chain([&snapshot.settings]).flat_map(Extension::all).filter_map(|it| of(&it));
+    let all = of_services
+        .iter()
+        .chain([&snapshot.settings])
+        .flat_map(|it| Extension::all(&it.proxy.envoy_extensions))
+        .filter_map(|it| of(&it));
     all.filter_map(|it| Some((it.target()?.clone(), protocol(&it)))).collect()
 }
 

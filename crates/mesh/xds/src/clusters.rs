@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use model::entry::{BalancerPolicy, LeastRequest, LoadBalancer, RingHash};
 use model::protection::limit;
 use model::{
     ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, ExposedPath, Json, Locality, LocalityPolicy,
-    Proximity, Status,
+    Proximity, QueryExecution, ServiceKind, Status,
 };
-use serde::Deserialize as _;
+
 use serde_json::json;
 
-use crate::envoy::{address, any, extension, list, outbound_tls, pipe, text, this_stream};
+use crate::envoy::{address, any, extension, outbound_tls, pipe, text, this_stream};
 use crate::inputs::InputKey;
 use crate::limits::RING_SIZE_MAX;
 use crate::peers::Imported;
@@ -32,7 +33,7 @@ pub(crate) struct TargetCluster {
     pub config: UpstreamConfig,
     pub protocol: String,
     pub connect_timeout: String,
-    pub load_balancer: Json,
+    pub load_balancer: Option<LoadBalancer>,
     /// Transport socket; null for none.
     pub tls: Json,
     /// Options of its connections; null for none.
@@ -84,17 +85,18 @@ pub(crate) fn local_name<'s>(snapshot: &'s Snapshot<'_>) -> &'s str {
 
 fn local_service(snapshot: &Snapshot<'_>) -> Json {
     let Snapshot { settings, config, .. } = snapshot;
-    let port = settings["LocalServicePort"].as_i64().unwrap_or_default();
-    let address = match (text(settings, "LocalServiceSocketPath"), text(settings, "LocalServiceAddress")) {
-        ("", "") => address("127.0.0.1", port),
-        ("", host) => address(host, port),
-        (path, _) => pipe(path),
-    };
+    let port = settings.proxy.local_service_port;
+    let address =
+        match (settings.proxy.local_service_socket_path.as_str(), settings.proxy.local_service_address.as_str()) {
+            ("", "") => address("127.0.0.1", port),
+            ("", host) => address(host, port),
+            (path, _) => pipe(path),
+        };
     let mut cluster = with_protocol(fixed_cluster(local_name(snapshot), &address), &config.protocol);
     if config.local_connect_timeout_ms > 0 {
         cluster["connect_timeout"] = milliseconds(config.local_connect_timeout_ms).into();
     }
-    if let Some(connections) = limit(&settings["Config"], "max_inbound_connections") {
+    if let Some(connections) = limit(&settings.proxy.config, "max_inbound_connections") {
         cluster["circuit_breakers"] = json!({"thresholds": [{"max_connections": connections}]});
     }
     config.envoy_local_cluster_json.as_ref().map_or(cluster, |own| own.0.clone())
@@ -299,21 +301,24 @@ impl TargetInputs {
 
     /// Returns the healthy instances of the target, or the mesh gateways in front of them.
     fn endpoints(self, snapshot: &Snapshot<'_>, target: &ChainTarget) -> Vec<Endpoint> {
-        let read = |key: Option<&InputKey>| key.map(|key| snapshot.inputs.json(key)).unwrap_or_default();
+        let read = |key: Option<&InputKey>| snapshot.inputs.read::<Vec<CheckServiceNode>>(key?);
         let (is_remote, only_passing) = (target.datacenter != snapshot.proxy.datacenter, target.subset.only_passing);
-        let is_down = |rows: &Json| rows.is_array() && healthy(rows, is_remote, only_passing).is_empty();
+        let is_down = |rows: Option<&[CheckServiceNode]>| {
+            rows.is_some_and(|rows| healthy(rows, is_remote, only_passing).is_empty())
+        };
         let mut rows = read(self.instances.as_ref());
-        if let Some(rows) = rows.as_array_mut().filter(|_| is_down(&read(self.outside.as_ref()))) {
-            rows.retain(|row| row["Service"]["Kind"] != model::TERMINATING_GATEWAY);
+        if let Some(rows) = rows.as_mut().filter(|_| is_down(read(self.outside.as_ref()).as_deref())) {
+            rows.retain(|row| row.service.kind != ServiceKind::TerminatingGateway);
         }
         match &self.gateways {
-            Some(_) if is_down(&rows) => Vec::new(),
+            Some(_) if is_down(rows.as_deref()) => Vec::new(),
             Some(gateways) => gateway_endpoints(snapshot, gateways),
             None => {
-                let prefers_near = !is_remote && target.prioritize_by_locality == Some(LocalityPolicy::Failover);
+                let prefers_near = !is_remote
+                    && target.prioritize_by_locality.as_ref().and_then(|it| it.mode) == Some(LocalityPolicy::Failover);
                 healthy_from(
                     snapshot.proxy.service.locality.as_ref().filter(|_| prefers_near),
-                    &rows,
+                    &rows.unwrap_or_default(),
                     is_remote,
                     only_passing,
                 )
@@ -325,18 +330,22 @@ impl TargetInputs {
 /// Returns the healthy mesh gateways in an input. Those of this datacenter are called at their local address.
 fn gateway_endpoints(snapshot: &Snapshot<'_>, gateways: &InputKey) -> Vec<Endpoint> {
     let is_remote = *gateways != InputKey::Gateways { datacenter: snapshot.proxy.datacenter.clone() };
-    healthy(&snapshot.inputs.json(gateways), is_remote, false)
+    healthy(&snapshot.inputs.rows(gateways), is_remote, false)
 }
 
 /// Returns the healthy instances in a response of `/v1/health`.
-pub(crate) fn healthy(rows: &Json, is_remote: bool, only_passing: bool) -> Vec<Endpoint> {
+pub(crate) fn healthy(rows: &[CheckServiceNode], is_remote: bool, only_passing: bool) -> Vec<Endpoint> {
     healthy_from(None, rows, is_remote, only_passing)
 }
 
 /// Like [`healthy`], with their distances from an origin.
-fn healthy_from(origin: Option<&Locality>, rows: &Json, is_remote: bool, only_passing: bool) -> Vec<Endpoint> {
-    let rows = rows.as_array().into_iter().flatten().filter_map(|row| CheckServiceNode::deserialize(row).ok());
-    rows.filter_map(|row| endpoint(&row, origin, is_remote, only_passing)).collect()
+fn healthy_from(
+    origin: Option<&Locality>,
+    rows: &[CheckServiceNode],
+    is_remote: bool,
+    only_passing: bool,
+) -> Vec<Endpoint> {
+    rows.iter().filter_map(|row| endpoint(row, origin, is_remote, only_passing)).collect()
 }
 
 fn endpoint(
@@ -346,7 +355,7 @@ fn endpoint(
     only_passing: bool,
 ) -> Option<Endpoint> {
     let service = &row.service;
-    let has = |status: Status| row.checks.iter().any(|check| check.status == status.as_str());
+    let has = |status: Status| row.checks.iter().any(|check| check.status == status);
     let weight = match (has(Status::Critical), has(Status::Warning)) {
         (true, _) => return None,
         (_, true) if only_passing => return None,
@@ -361,27 +370,23 @@ fn endpoint(
 /// Returns the input with the mesh gateways in front of the result of a prepared query, if it is called through some.
 fn query_gateways(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<InputKey> {
     query_cluster(upstream)?;
-    let result = snapshot.inputs.json(&upstream.input);
-    gateways(
-        snapshot,
-        &upstream.config.mesh_gateway.mode,
-        Some(text(&result, "Datacenter")).filter(|it| !it.is_empty())?,
-    )
+    let result: QueryExecution = snapshot.inputs.read(&upstream.input)?;
+    gateways(snapshot, &upstream.config.mesh_gateway.mode, Some(&result.datacenter).filter(|it| !it.is_empty())?)
 }
 
 /// Returns the instances that a prepared query has found.
 fn query_target(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<TargetCluster> {
     let name = query_cluster(upstream)?;
-    let result = snapshot.inputs.json(&upstream.input);
-    let datacenter =
-        Some(text(&result, "Datacenter")).filter(|it| !it.is_empty()).unwrap_or(&snapshot.proxy.datacenter);
-    let rows = list(&result, "Nodes").iter().filter_map(|row| CheckServiceNode::deserialize(row).ok());
+    let result: Option<QueryExecution> = snapshot.inputs.read(&upstream.input);
+    let (service, datacenter, rows) =
+        result.map(|it| (it.service.to_string(), it.datacenter, it.nodes)).unwrap_or_default();
+    let datacenter = Some(&datacenter).filter(|it| !it.is_empty()).unwrap_or(&snapshot.proxy.datacenter);
     let mut services: BTreeSet<String> =
-        rows.filter_map(|row| row.service.mesh_destination()).map(|service| service.to_string()).collect();
+        rows.iter().filter_map(|row| row.service.mesh_destination()).map(|service| service.to_string()).collect();
     // Envoy accepts any certificate if the list is empty, as it would be for a service behind a terminating gateway.
-    services.insert(text(&result, "Service").to_owned());
+    services.insert(service.clone());
     let uris: Vec<String> = services.iter().map(|service| snapshot.uri(service, datacenter)).collect();
-    let instances = healthy(&result["Nodes"], datacenter != snapshot.proxy.datacenter, false);
+    let instances = healthy(&rows, *datacenter != snapshot.proxy.datacenter, false);
     let gateways = query_gateways(snapshot, upstream).filter(|_| !instances.is_empty());
     let timeout = Some(upstream.config.connect_timeout_ms).filter(|timeout| *timeout > 0);
     Some(TargetCluster {
@@ -389,7 +394,7 @@ fn query_target(snapshot: &Snapshot<'_>, upstream: &Upstream) -> Option<TargetCl
         config: upstream.config.clone(),
         protocol: upstream.config.protocol.clone(),
         connect_timeout: timeout.map_or_else(|| CONNECT_TIMEOUT.to_owned(), milliseconds),
-        tls: outbound_tls(&snapshot.mesh, &snapshot.server_name("", text(&result, "Service"), datacenter), &uris),
+        tls: outbound_tls(&snapshot.mesh, &snapshot.server_name("", &service, datacenter), &uris),
         endpoints: gateways.map_or(instances, |gateways| gateway_endpoints(snapshot, &gateways)),
         ..TargetCluster::default()
     })
@@ -440,18 +445,24 @@ fn target_cluster(snapshot: &Snapshot<'_>, target: &TargetCluster) -> Json {
         cluster["type"] = "EDS".into();
         cluster["eds_cluster_config"] = json!({"eds_config": this_stream()});
     }
-    add_load_balancer(&mut cluster, load_balancer);
+    if let Some(load_balancer) = load_balancer {
+        add_load_balancer(&mut cluster, load_balancer);
+    }
     let cluster = with_protocol(cluster, protocol);
     config.envoy_cluster_json.as_ref().map(|own| overrides::cluster(&own.0, &cluster)).unwrap_or(cluster)
 }
 
-fn add_load_balancer(cluster: &mut Json, settings: &Json) {
-    let (policy, details) = match text(settings, "Policy") {
-        "round_robin" => ("ROUND_ROBIN", None),
-        "random" => ("RANDOM", None),
-        "maglev" => ("MAGLEV", None),
-        "least_request" => {
-            let choices = settings["LeastRequestConfig"]["ChoiceCount"].as_u64().filter(|choices| *choices > 0);
+fn add_load_balancer(cluster: &mut Json, settings: &LoadBalancer) {
+    // Routes have the hash policies.
+    let LoadBalancer { policy, ring_hash_config, least_request_config, hash_policies: _ } = settings.clone();
+    let Some(policy) = policy else { return };
+    let (policy, details) = match policy {
+        BalancerPolicy::RoundRobin => ("ROUND_ROBIN", None),
+        BalancerPolicy::Random => ("RANDOM", None),
+        BalancerPolicy::Maglev => ("MAGLEV", None),
+        BalancerPolicy::LeastRequest => {
+            let LeastRequest { choice_count } = least_request_config.unwrap_or_default();
+            let choices = Some(choice_count).filter(|choices| *choices > 0);
             (
                 "LEAST_REQUEST",
                 Some((
@@ -460,15 +471,15 @@ fn add_load_balancer(cluster: &mut Json, settings: &Json) {
                 )),
             )
         }
-        "ring_hash" => {
-            let size = |name: &str| settings["RingHashConfig"][name].as_u64().filter(|size| *size > 0);
+        BalancerPolicy::RingHash => {
+            let RingHash { minimum_ring_size, maximum_ring_size } = ring_hash_config.unwrap_or_default();
+            let size = |size: u64| Some(size).filter(|size| *size > 0);
             // Envoy's default for the minimum may exceed a given maximum.
-            let maximum = size("MaximumRingSize").unwrap_or(RING_SIZE_MAX).min(RING_SIZE_MAX);
-            let minimum = size("MinimumRingSize").unwrap_or(RING_SIZE_DEFAULT).min(maximum);
+            let maximum = size(maximum_ring_size).unwrap_or(RING_SIZE_MAX).min(RING_SIZE_MAX);
+            let minimum = size(minimum_ring_size).unwrap_or(RING_SIZE_DEFAULT).min(maximum);
             let sizes = json!({"minimum_ring_size": minimum, "maximum_ring_size": maximum});
             ("RING_HASH", Some(("ring_hash_lb_config", sizes)))
         }
-        _ => return,
     };
     cluster["lb_policy"] = policy.into();
     if let Some((field, details)) = details {
@@ -512,9 +523,4 @@ fn outlier_detection(check: &PassiveHealthCheck) -> Json {
         "always_eject_one_host": *max_ejection_percent != Some(0),
         "base_ejection_time": base_ejection_time.given(),
     })
-}
-
-/// Returns a duration as text. Go writes durations in JSON as nanoseconds.
-pub(crate) fn duration(value: &Json) -> Json {
-    value.as_u64().map_or_else(|| value.clone(), |nanoseconds| format!("{nanoseconds}ns").into())
 }

@@ -1,6 +1,7 @@
 //! Parts that several resources of Envoy have in common.
 
 use model::Json;
+use model::entry::{GatewayTls, Mesh, TlsParameters, TlsVersion};
 use serde_json::json;
 
 use crate::encode::TYPE_PREFIX;
@@ -66,9 +67,9 @@ pub(crate) fn tls_inspector() -> Json {
 
 /// Returns TLS settings for accepted connections: callers must show a certificate that leads to the secret `roots`. `leaf` is
 /// the secret with the certificate that they see.
-pub(crate) fn inbound_tls(mesh: &Json, leaf: &str, roots: &str) -> Json {
+pub(crate) fn inbound_tls(mesh: &Mesh, leaf: &str, roots: &str) -> Json {
     let common = json!({
-        "tls_params": tls_parameters(&[&mesh["TLS"]["Incoming"]]),
+        "tls_params": tls_parameters(&[mesh.incoming_tls()]),
         "tls_certificate_sds_secret_configs": [secret(leaf)],
         "validation_context_sds_secret_config": secret(roots),
     });
@@ -89,20 +90,23 @@ pub(crate) fn server_tls(tls: &ServerTls, is_http: bool) -> Json {
 }
 
 /// Returns the versions and algorithms of TLS from blocks of config entries. For each, the first block that sets it decides.
-pub(crate) fn tls_parameters(blocks: &[&Json]) -> Json {
-    let field = |names: &[&str]| {
-        let mut values = blocks.iter().flat_map(|block| names.iter().map(|name| &block[*name]));
-        values.find(|value| model::protection::is_set(value) && *value != "TLS_AUTO").cloned()
-    };
-    let ciphers = field(&["CipherSuites"]).unwrap_or_default();
-    let ciphers: Vec<String> = ciphers.as_array().into_iter().flatten().filter_map(Json::as_str).map(cipher).collect();
+pub(crate) fn tls_parameters(blocks: &[TlsParameters]) -> Json {
+    let version =
+        |of: fn(&TlsParameters) -> Option<TlsVersion>| blocks.iter().filter_map(of).find(|it| *it != TlsVersion::Auto);
+    let ciphers = blocks.iter().map(|block| &block.cipher_suites).find(|it| !it.is_empty());
     json!({
-        "tls_minimum_protocol_version": field(&["TLSMinVersion", "MinVersion"]).unwrap_or_else(|| "TLSv1_2".into()),
+        "tls_minimum_protocol_version": version(|block| block.tls_min_version).unwrap_or(TlsVersion::Tls12),
         // Without this, Envoy connects with TLS 1.2 only.
-        "tls_maximum_protocol_version": field(&["TLSMaxVersion", "MaxVersion"]).unwrap_or_else(|| "TLSv1_3".into()),
-        "cipher_suites": ciphers,
-        "ecdh_curves": field(&["ECDHCurves"]),
+        "tls_maximum_protocol_version": version(|block| block.tls_max_version).unwrap_or(TlsVersion::Tls13),
+        "cipher_suites": ciphers.into_iter().flatten().map(|name| cipher(name)).collect::<Vec<_>>(),
+        "ecdh_curves": blocks.iter().map(|block| &block.ecdh_curves).find(|it| !it.is_empty()),
     })
+}
+
+/// Returns the versions and algorithms in the TLS settings of a gateway.
+pub(crate) fn parameters_of(tls: &GatewayTls) -> TlsParameters {
+    let GatewayTls { enabled: _, sds: _, tls_min_version, tls_max_version, cipher_suites } = tls.clone();
+    TlsParameters { tls_min_version, tls_max_version, cipher_suites, ecdh_curves: Vec::new() }
 }
 
 /// Returns Envoy's name of a cipher suite: `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256` is `ECDHE-RSA-AES128-GCM-SHA256`.
@@ -113,16 +117,16 @@ fn cipher(name: &str) -> String {
 }
 
 /// Returns TLS settings for connections to a service, whose certificate must have one of these URIs.
-pub(crate) fn outbound_tls(mesh: &Json, server_name: &str, uris: &[String]) -> Json {
+pub(crate) fn outbound_tls(mesh: &Mesh, server_name: &str, uris: &[String]) -> Json {
     outbound_tls_with(mesh, server_name, uris, ROOTS)
 }
 
 /// Like [`outbound_tls`], with the roots in another secret.
-pub(crate) fn outbound_tls_with(mesh: &Json, server_name: &str, uris: &[String], roots: &str) -> Json {
+pub(crate) fn outbound_tls_with(mesh: &Mesh, server_name: &str, uris: &[String], roots: &str) -> Json {
     let name = |uri: &String| json!({"san_type": "URI", "matcher": {"exact": uri, "ignore_case": true}});
     let names: Vec<Json> = uris.iter().map(name).collect();
     let common = json!({
-        "tls_params": tls_parameters(&[&mesh["TLS"]["Outgoing"]]),
+        "tls_params": tls_parameters(&[mesh.outgoing_tls()]),
         "tls_certificate_sds_secret_configs": [secret(LEAF)],
         "combined_validation_context": {
             "default_validation_context": {"match_typed_subject_alt_names": names},
@@ -146,12 +150,12 @@ pub(crate) fn literal_pattern(text: &str) -> String {
     text.chars().map(escape).collect()
 }
 
-/// Returns the text of a field; empty when absent.
+/// Returns the text of a field of Envoy's JSON; empty when absent.
 pub(crate) fn text<'j>(json: &'j Json, field: &str) -> &'j str {
     json[field].as_str().unwrap_or_default()
 }
 
-/// Returns the elements of a field; none when absent.
+/// Returns the elements of a field of Envoy's JSON; none when absent.
 pub(crate) fn list<'j>(json: &'j Json, field: &str) -> &'j [Json] {
     json[field].as_array().map(Vec::as_slice).unwrap_or_default()
 }

@@ -1,7 +1,7 @@
 //! Additional filters (`EnvoyExtensions`).
 
-use model::Json;
 use model::protection::{Direction, Extension, ExtensionKind, decode, limit, setting};
+use model::{Json, MergedProxy};
 use serde_json::json;
 
 use crate::authorization;
@@ -9,12 +9,12 @@ use crate::envoy::extension;
 use crate::snapshot::Snapshot;
 
 /// Returns the filters for requests in a direction, of a proxy with these settings.
-pub(crate) fn http_filters(snapshot: &Snapshot<'_>, settings: &Json, direction: Direction) -> Vec<Json> {
+pub(crate) fn http_filters(snapshot: &Snapshot<'_>, settings: &MergedProxy, direction: Direction) -> Vec<Json> {
     snapshot.enforcer(settings).extensions(direction).filter_map(|added| http_filter(snapshot, &added)).collect()
 }
 
 /// Returns the filters for connections without requests.
-pub(crate) fn network_filters(snapshot: &Snapshot<'_>, settings: &Json, direction: Direction) -> Vec<Json> {
+pub(crate) fn network_filters(snapshot: &Snapshot<'_>, settings: &MergedProxy, direction: Direction) -> Vec<Json> {
     let filter = |added: Extension| authorization::network_filter(snapshot, &authorization::of(&added)?);
     snapshot.enforcer(settings).extensions(direction).filter_map(filter).collect()
 }

@@ -1,14 +1,15 @@
 //! Filters of connections and requests. All listeners of sidecars and gateways get them here.
 
-use model::Json;
-use model::protection::{Direction, decode, limit};
+use model::entry::RequestNormalization;
+use model::protection::{Direction, limit};
+use model::{Json, MergedProxy};
 use serde_json::json;
 
 use crate::envoy::{extension, separate_filter, this_stream};
 use crate::inputs::InputKey;
 use crate::intentions::{HTTP_FILTER, NETWORK_FILTER};
 use crate::limits::HEADERS_KB_MAX;
-use crate::settings::{ProxyConfig, RequestNormalization, milliseconds};
+use crate::settings::{ProxyConfig, milliseconds};
 use crate::snapshot::Snapshot;
 use crate::{extensions, jwt, rate_limits, routes};
 
@@ -21,7 +22,7 @@ pub(crate) struct Inbound<'a> {
     pub snapshot: &'a Snapshot<'a>,
     pub service: &'a str,
     /// Settings of its proxy, merged with central configuration, and their `Config`.
-    pub settings: &'a Json,
+    pub settings: &'a MergedProxy,
     pub config: &'a ProxyConfig,
     /// Input with its intentions.
     pub intentions: InputKey,
@@ -45,7 +46,8 @@ impl Inbound<'_> {
         }
         action["idle_timeout"] = idle_timeout.into();
         let mut manager = http_manager(self.snapshot, statistics, Vec::new());
-        manager["route_config"] = routes::configuration(statistics, &rate_limits::routes(self.settings, &action));
+        manager["route_config"] =
+            routes::configuration(statistics, &rate_limits::routes(&self.settings.rate_limits, &action));
         self.guard_requests(&mut manager);
         filters.push(extension("http", HTTP_MANAGER, manager));
         filters
@@ -70,15 +72,15 @@ impl Inbound<'_> {
             filters.extend(jwt::filter(snapshot.inputs, &jwt::providers_of(&intentions)));
         }
         filters.push(separate_filter(&self.filter_name, HTTP_FILTER));
-        filters.extend(rate_limits::filter(self.settings));
+        filters.extend(rate_limits::filter(&self.settings.rate_limits));
         filters.extend(extensions::http_filters(snapshot, self.settings, Direction::Inbound));
         filters.extend(manager["http_filters"].as_array().into_iter().flatten().cloned());
         manager["http_filters"] = filters.into();
-        if let Some(kilobytes) = limit(&self.settings["Config"], "max_request_headers_kb") {
+        if let Some(kilobytes) = limit(&self.settings.proxy.config, "max_request_headers_kb") {
             manager["max_request_headers_kb"] = kilobytes.min(HEADERS_KB_MAX).into();
         }
         // Callers cannot claim another identity than that of their certificate.
-        let forwards = snapshot.mesh["HTTP"]["SanitizeXForwardedClientCert"] != true;
+        let forwards = !snapshot.mesh.hides_client_certificates();
         manager["forward_client_cert_details"] = if forwards { "SANITIZE_SET" } else { "SANITIZE" }.into();
         manager["set_current_client_cert_details"] =
             json!({"subject": true, "cert": true, "chain": true, "dns": true, "uri": true});
@@ -93,15 +95,15 @@ pub(crate) fn normalize_requests(snapshot: &Snapshot<'_>, manager: &mut Json) {
         merge_slashes,
         path_with_escaped_slashes_action,
         headers_with_underscores_action,
-    } = decode(&snapshot.mesh["HTTP"]["Incoming"]["RequestNormalization"]).unwrap_or_default();
+    } = snapshot.mesh.normalization();
     manager["normalize_path"] = (!insecure_disable_path_normalization).into();
     if merge_slashes {
         manager["merge_slashes"] = true.into();
     }
-    if let Some(action) = path_with_escaped_slashes_action {
+    if let Some(action) = Some(path_with_escaped_slashes_action).filter(|action| !action.is_empty()) {
         manager["path_with_escaped_slashes_action"] = action.into();
     }
-    if let Some(action) = headers_with_underscores_action {
+    if let Some(action) = Some(headers_with_underscores_action).filter(|action| !action.is_empty()) {
         let mut options = crate::overrides::fields(manager["common_http_protocol_options"].take());
         options["headers_with_underscores_action"] = action.into();
         manager["common_http_protocol_options"] = options;
@@ -109,8 +111,8 @@ pub(crate) fn normalize_requests(snapshot: &Snapshot<'_>, manager: &mut Json) {
 }
 
 /// Returns the filter that limits the connections to a proxy with these settings, if it has a limit.
-pub(crate) fn connection_limit(settings: &Json) -> Option<Json> {
-    let connections = limit(&settings["Config"], "max_inbound_connections")?;
+pub(crate) fn connection_limit(settings: &MergedProxy) -> Option<Json> {
+    let connections = limit(&settings.proxy.config, "max_inbound_connections")?;
     let message = "envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit";
     let limit = json!({"stat_prefix": "inbound_connection_limit", "max_connections": connections});
     Some(extension("connection_limit", message, limit))
@@ -149,7 +151,7 @@ pub(crate) fn http_manager(snapshot: &Snapshot<'_>, statistics: &str, mut filter
     json!({
         "stat_prefix": statistics,
         "access_log": snapshot.access_logs(),
-        "max_request_headers_kb": limit(&snapshot.settings["Config"], "max_request_headers_kb").map(|it| it.min(HEADERS_KB_MAX)),
+        "max_request_headers_kb": limit(&snapshot.settings.proxy.config, "max_request_headers_kb").map(|it| it.min(HEADERS_KB_MAX)),
         "upgrade_configs": [{"upgrade_type": "websocket"}],
         "tracing": snapshot.config.envoy_listener_tracing_json.clone().map(|own| own.0).or_else(of_bootstrap),
         "http_filters": filters,

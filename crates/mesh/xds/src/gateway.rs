@@ -1,19 +1,18 @@
 //! Gateways into the mesh. The entries `ingress-gateway` and `api-gateway` describe the same in two ways: listeners for callers
 //! outside of the mesh, and the services behind them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use model::protection::decode;
-use model::{ChainSubset, EntryKind, Json};
-use serde::Deserialize;
+use model::entry::{CertificateService, EntryBody, EntryFields, ServiceResolver, Subset, UpstreamLimits};
+use model::{ConfigEntry, EntryKind, FreeForm, Json};
 use serde_json::json;
 
 use crate::clusters::{CONNECT_TIMEOUT, Endpoint, TargetCluster};
-use crate::envoy::text;
+
 use crate::inputs::InputKey;
-use crate::settings::{BindAddress, GoDuration, milliseconds};
-use crate::snapshot::{Role, Snapshot, setting};
+use crate::settings::{BindAddress, milliseconds};
+use crate::snapshot::{Role, Snapshot};
 use crate::{api_gateway, ingress_gateway};
 
 /// A listener for callers outside of the mesh.
@@ -55,46 +54,35 @@ pub(crate) struct ServerTls {
 #[derive(Debug, PartialEq)]
 pub(crate) struct Destination {
     pub service: String,
-    pub config: Json,
+    pub config: FreeForm,
 }
 
 impl Destination {
     /// Reads the limits of a service; those of the gateway apply where it has none.
-    pub(crate) fn new(service: &str, own: &Json, defaults: &Json) -> Self {
-        let value = |name: &str| match setting(own, name) {
-            value if value.is_null() || value == 0 => setting(defaults, name),
-            value => value,
+    pub(crate) fn new(service: &str, own: Option<&UpstreamLimits>, defaults: Option<&UpstreamLimits>) -> Self {
+        let levels = || own.into_iter().chain(defaults);
+        let given = |of: fn(&UpstreamLimits) -> Option<i64>| levels().filter_map(of).find(|limit| *limit != 0);
+        let limits = UpstreamLimits {
+            max_connections: given(|it| it.max_connections),
+            max_pending_requests: given(|it| it.max_pending_requests),
+            max_concurrent_requests: given(|it| it.max_concurrent_requests),
+            passive_health_check: None,
         };
-        let given = |name: &str| Some(value(name)).filter(|value| *value != 0);
-        let limits = json!({
-            "max_connections": given("max_connections"),
-            "max_pending_requests": given("max_pending_requests"),
-            "max_concurrent_requests": given("max_concurrent_requests"),
-        });
-        let config = json!({"limits": limits, "passive_health_check": value("passive_health_check")});
+        let mut config = FreeForm::default();
+        config.set("limits", model::to_value(&limits));
+        config.set("passive_health_check", model::to_value(&levels().find_map(|it| it.passive_health_check.as_ref())));
         Self { service: service.to_owned(), config }
     }
 }
 
-/// `SDS` of a gateway: a certificate that Envoy gets from another server.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct CertificateService {
-    cluster_name: Option<String>,
-    cert_resource: Option<String>,
-}
-
 /// Returns the reference to the secret in the `SDS` of these `TLS` blocks; `None` if they have none. For each of its fields,
 /// the first block that sets it decides.
-pub(crate) fn external_certificate(blocks: &[&Json]) -> Result<Option<Json>, &'static str> {
-    let (mut cluster, mut resource) = (None, None);
-    for block in blocks {
-        let CertificateService { cluster_name, cert_resource } = decode(&block["SDS"]).map_err(|_| "TLS.SDS")?;
-        (cluster, resource) = (cluster.or(cluster_name), resource.or(cert_resource));
-    }
+pub(crate) fn external_certificate(blocks: &[Option<&CertificateService>]) -> Result<Option<Json>, &'static str> {
+    let cluster = blocks.iter().flatten().map(|it| &it.cluster_name).find(|it| !it.is_empty());
+    let resource = blocks.iter().flatten().map(|it| &it.cert_resource).find(|it| !it.is_empty());
     let (cluster, name) = match (cluster, resource) {
         (Some(cluster), Some(name)) => (cluster, name),
-        _ if blocks.iter().all(|block| block["SDS"].is_null()) => return Ok(None),
+        _ if blocks.iter().all(Option::is_none) => return Ok(None),
         _ => return Err("TLS.SDS without ClusterName or CertResource"),
     };
     let services = json!([{"envoy_grpc": {"cluster_name": cluster}}]);
@@ -102,32 +90,23 @@ pub(crate) fn external_certificate(blocks: &[&Json]) -> Result<Option<Json>, &'s
     Ok(Some(json!({"name": name, "sds_config": {"api_config_source": source, "resource_api_version": "V3"}})))
 }
 
-/// The part of a `service-resolver` entry that applies at the destination, in a mesh or terminating gateway.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Resolver {
-    connect_timeout: GoDuration,
-    pub request_timeout: GoDuration,
-    subsets: BTreeMap<String, ChainSubset>,
-    pub load_balancer: Json,
-}
+/// A `service-resolver` entry as it applies at the destination, in a mesh or terminating gateway.
+#[derive(Default)]
+pub(crate) struct Resolver(pub ServiceResolver);
 
 impl Resolver {
-    pub(crate) fn read(entry: &Json) -> Self {
-        decode(entry).unwrap_or_default()
-    }
-
     /// Returns the subsets by name, after that of all instances, whose name is empty.
-    pub(crate) fn all_subsets(&self) -> impl Iterator<Item = (&str, ChainSubset)> {
-        let named = self.subsets.iter().map(|(name, subset)| (name.as_str(), subset.clone()));
-        std::iter::once(("", ChainSubset::default())).chain(named)
+    pub(crate) fn all_subsets(&self) -> impl Iterator<Item = (&str, Subset)> {
+        let named = self.0.subsets.iter().map(|(name, subset)| (name.as_str(), subset.clone()));
+        std::iter::once(("", Subset::default())).chain(named)
     }
 
     /// Returns a cluster without TLS.
     pub(crate) fn cluster(&self, snapshot: &Snapshot<'_>, name: String, endpoints: Vec<Endpoint>) -> TargetCluster {
         let of_gateway = Some(snapshot.config.connect_timeout_ms).filter(|timeout| *timeout > 0).map(milliseconds);
-        let connect_timeout = self.connect_timeout.given().or(of_gateway).unwrap_or_else(|| CONNECT_TIMEOUT.to_owned());
-        let load_balancer = self.load_balancer.clone();
+        let connect_timeout =
+            self.0.connect_timeout.given().or(of_gateway).unwrap_or_else(|| CONNECT_TIMEOUT.to_owned());
+        let load_balancer = self.0.load_balancer.clone();
         TargetCluster { name, connect_timeout, load_balancer, endpoints, ..TargetCluster::default() }
     }
 }
@@ -171,8 +150,8 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
 }
 
 /// Returns the config entry of a gateway.
-pub(crate) fn entry(snapshot: &Snapshot<'_>, kind: EntryKind) -> Json {
-    snapshot.inputs.json(&InputKey::ConfigEntry { kind, name: snapshot.service.clone() })
+pub(crate) fn entry<T: EntryFields>(snapshot: &Snapshot<'_>) -> T {
+    snapshot.inputs.entry(&InputKey::ConfigEntry { kind: T::KIND, name: snapshot.service.clone() })
 }
 
 /// Returns the host names that the certificate of the gateway's service must have.
@@ -183,7 +162,7 @@ pub(crate) fn host_names(snapshot: &Snapshot<'_>) -> Vec<String> {
 /// Returns the config entries with certificates that the listeners use, by the names of their secrets.
 pub(crate) fn certificates(snapshot: &Snapshot<'_>) -> Vec<(String, InputKey)> {
     let Role::ApiGateway = snapshot.role else { return Vec::new() };
-    let names = api_gateway::certificates(&entry(snapshot, EntryKind::ApiGateway));
+    let names = api_gateway::certificates(&entry(snapshot));
     names.into_iter().map(|(kind, name)| (secret_name(kind, &name), InputKey::ConfigEntry { kind, name })).collect()
 }
 
@@ -192,16 +171,13 @@ pub(crate) fn secret_name(kind: EntryKind, name: &str) -> String {
     format!("{kind}/{name}")
 }
 
-/// Returns the secret of a config entry with a certificate; `None` if there is no such entry.
-pub(crate) fn secret(name: &str, entry: &Json) -> Option<Json> {
-    let source = match text(entry, "Kind") {
-        "" => return None,
-        "file-system-certificate" => "filename",
-        _ => "inline_string",
+/// Returns the secret of a config entry with a certificate; `None` for other kinds.
+pub(crate) fn secret(name: &str, entry: &ConfigEntry) -> Option<Json> {
+    let (source, chain, key) = match &entry.body {
+        EntryBody::FileSystemCertificate(it) => ("filename", &it.certificate, &it.private_key),
+        EntryBody::InlineCertificate(it) => ("inline_string", &it.certificate, &it.private_key),
+        _ => return None,
     };
-    let certificate = json!({
-        "certificate_chain": {source: text(entry, "Certificate")},
-        "private_key": {source: text(entry, "PrivateKey")},
-    });
+    let certificate = json!({"certificate_chain": {source: chain}, "private_key": {source: key}});
     Some(json!({"name": name, "tls_certificate": certificate}))
 }

@@ -2,60 +2,76 @@
 
 use std::collections::BTreeSet;
 
-use model::{EntryKind, GatewayLink, Json};
-use serde::Deserialize as _;
+use model::entry::{
+    CertificateService, IngressDefaults, IngressGateway, IngressListener, IngressService, PassiveHealthCheck,
+    TrafficChanges, UpstreamLimits,
+};
+use model::{GatewayLink, Json, WILDCARD};
 use serde_json::json;
 
-use crate::envoy::{LEAF, list, secret, text, tls_parameters};
+use crate::envoy::{LEAF, parameters_of, secret, tls_parameters};
 use crate::gateway::{self, Destination, GatewayListener, ServerTls, Traffic};
 use crate::inputs::InputKey;
 use crate::routes;
 use crate::snapshot::{Snapshot, is_http};
 
-const WILDCARD: &str = "*";
-
 /// Returns the services behind the gateway. The servers have replaced `*` by names.
 fn links(snapshot: &Snapshot<'_>) -> Vec<GatewayLink> {
-    Vec::deserialize(snapshot.inputs.json(&InputKey::GatewayServices)).unwrap_or_default()
+    snapshot.inputs.read(&InputKey::GatewayServices).unwrap_or_default()
 }
 
 /// Returns the part of a listener about a service.
-fn settings<'e>(listener: &'e Json, service: &str) -> &'e Json {
-    let services = list(listener, "Services");
-    let named = |name: &str| services.iter().find(|settings| text(settings, "Name") == name);
-    named(service).or_else(|| named(WILDCARD)).unwrap_or(&Json::Null)
+fn settings<'e>(listener: &'e IngressListener, link: &GatewayLink) -> Option<&'e IngressService> {
+    let named = |name: &str| listener.services.iter().find(|settings| settings.name == name);
+    named(&link.service.name).or_else(|| named(WILDCARD))
 }
 
-fn listener_at(entry: &Json, port: i64) -> &Json {
-    list(entry, "Listeners").iter().find(|listener| listener["Port"] == port).unwrap_or(&Json::Null)
+/// Returns the certificate that only one service of a listener has.
+fn own_certificate<'e>(listener: &'e IngressListener, link: &GatewayLink) -> Option<&'e CertificateService> {
+    settings(listener, link)?.tls.as_ref()?.sds.as_ref()
+}
+
+fn limits(given: [u64; 3], passive_health_check: Option<PassiveHealthCheck>) -> UpstreamLimits {
+    let [max_connections, max_pending_requests, max_concurrent_requests] =
+        given.map(|limit| Some(i64::try_from(limit).unwrap_or(i64::MAX)));
+    UpstreamLimits { max_connections, max_pending_requests, max_concurrent_requests, passive_health_check }
 }
 
 pub(crate) fn destinations(snapshot: &Snapshot<'_>) -> Vec<Destination> {
-    let entry = gateway::entry(snapshot, EntryKind::IngressGateway);
+    let entry: IngressGateway = gateway::entry(snapshot);
+    let IngressDefaults { max_connections, max_pending_requests, max_concurrent_requests, passive_health_check } =
+        entry.defaults.unwrap_or_default();
+    let defaults = limits([max_connections, max_pending_requests, max_concurrent_requests], passive_health_check);
     let destination = |link: GatewayLink| {
-        let own = settings(listener_at(&entry, link.port), &link.service.name);
-        Destination::new(&link.service.name, own, &entry["Defaults"])
+        let listener = entry.listeners.iter().find(|listener| listener.port == link.port);
+        let own = listener.and_then(|listener| settings(listener, &link)).map(|it| {
+            limits(
+                [it.max_connections, it.max_pending_requests, it.max_concurrent_requests],
+                it.passive_health_check.clone(),
+            )
+        });
+        Destination::new(&link.service.name, own.as_ref(), Some(&defaults))
     };
     links(snapshot).into_iter().map(destination).collect()
 }
 
 pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
-    let (entry, links) = (gateway::entry(snapshot, EntryKind::IngressGateway), links(snapshot));
+    let (entry, links) = (gateway::entry::<IngressGateway>(snapshot), links(snapshot));
     let mut all = Vec::new();
-    for settings in list(&entry, "Listeners") {
-        let Some(port) = settings["Port"].as_i64() else { continue };
+    for settings in &entry.listeners {
+        let port = settings.port;
         // A service with its own certificate is only reachable with that certificate.
-        let has_own = |link: &&GatewayLink| !self::settings(settings, &link.service.name)["TLS"]["SDS"].is_null();
+        let has_own = |link: &&GatewayLink| own_certificate(settings, link).is_some();
         let (separate, shared): (Vec<_>, Vec<_>) = links.iter().filter(|link| link.port == port).partition(has_own);
         if !shared.is_empty() || separate.is_empty() {
-            all.extend(listener(snapshot, &entry, settings, &shared, &Json::Null));
+            all.extend(listener(snapshot, &entry, settings, &shared, None));
         }
         for link in separate {
-            let own = &self::settings(settings, &link.service.name)["TLS"];
+            let own = own_certificate(settings, link);
             let Some(mut found) = listener(snapshot, &entry, settings, &[link], own) else { continue };
             found.name = format!("{port}_{}", link.service.name);
             found.host_names = hosts(link).filter(|host| *host != WILDCARD).map(str::to_owned).collect();
-            if found.host_names.is_empty() && list(settings, "Services").len() > 1 {
+            if found.host_names.is_empty() && settings.services.len() > 1 {
                 found.blocked_by = Some("TLS.SDS of a service without Hosts");
             }
             all.push(found);
@@ -64,27 +80,30 @@ pub(crate) fn listeners(snapshot: &Snapshot<'_>) -> Vec<GatewayListener> {
     all
 }
 
-/// Returns a listener for some of the services in its settings. `own_tls` is the block of such a service.
+/// Returns a listener for some of the services in its settings. `own` is the certificate of such a service.
 fn listener(
     snapshot: &Snapshot<'_>,
-    entry: &Json,
-    settings: &Json,
+    entry: &IngressGateway,
+    settings: &IngressListener,
     links: &[&GatewayLink],
-    own_tls: &Json,
+    own: Option<&CertificateService>,
 ) -> Option<GatewayListener> {
-    let port = settings["Port"].as_i64()?;
-    let traffic = if is_http(text(settings, "Protocol")) {
+    let port = settings.port;
+    let traffic = if is_http(settings.protocol.as_str()) {
         let hosts = links.iter().filter_map(|link| virtual_host(snapshot, settings, link)).collect();
         Traffic::Requests { guards: Vec::new(), hosts }
     } else {
         Traffic::Connections(links.first()?.service.name.clone())
     };
-    let blocks = [own_tls, &settings["TLS"], &entry["TLS"]];
-    let external = gateway::external_certificate(&blocks);
+    let blocks = [settings.tls.clone().unwrap_or_default(), entry.tls.clone()];
+    let external = gateway::external_certificate(&[own, blocks[0].sds.as_ref(), blocks[1].sds.as_ref()]);
     let blocked_by = external.as_ref().err().copied();
-    let of_mesh = || blocks.iter().any(|tls| tls["Enabled"] == true).then(|| secret(LEAF));
+    let of_mesh = || blocks.iter().any(|tls| tls.enabled).then(|| secret(LEAF));
     let certificate = external.ok().flatten().or_else(of_mesh);
-    let tls = certificate.map(|it| ServerTls { certificates: vec![it], parameters: tls_parameters(&blocks) });
+    let tls = certificate.map(|it| ServerTls {
+        certificates: vec![it],
+        parameters: tls_parameters(&blocks.each_ref().map(parameters_of)),
+    });
     let (name, host_names) = (port.to_string(), Vec::new());
     Some(GatewayListener { name, port, host_names, tls, traffic, headers_kb_max: None, blocked_by })
 }
@@ -94,11 +113,13 @@ fn hosts(link: &GatewayLink) -> impl Iterator<Item = &str> {
     link.hosts.iter().filter_map(|host| host.split(':').next()).collect::<BTreeSet<_>>().into_iter()
 }
 
-fn virtual_host(snapshot: &Snapshot<'_>, listener: &Json, link: &GatewayLink) -> Option<Json> {
+fn virtual_host(snapshot: &Snapshot<'_>, listener: &IngressListener, link: &GatewayLink) -> Option<Json> {
     let service = &link.service.name;
     let chain = snapshot.chain_of(service)?;
     let mut host = json!({"name": service, "domains": domains(link), "routes": routes::routes_of(chain)?});
-    routes::add_header_changes(&mut host, settings(listener, service));
+    let changes = settings(listener, link)
+        .map(|it| TrafficChanges::new(it.request_headers.as_ref(), it.response_headers.as_ref()));
+    routes::add_header_changes(&mut host, &changes.unwrap_or_default());
     Some(host)
 }
 
@@ -109,9 +130,8 @@ fn domains(link: &GatewayLink) -> Vec<String> {
 
 /// Returns the names in the certificate for callers: those of the services, and those that DNS answers for gateways.
 pub(crate) fn host_names(snapshot: &Snapshot<'_>) -> Vec<String> {
-    let entry = gateway::entry(snapshot, EntryKind::IngressGateway);
-    let with_tls = |tls: &Json| tls["Enabled"] == true;
-    if !with_tls(&entry["TLS"]) && !list(&entry, "Listeners").iter().any(|listener| with_tls(&listener["TLS"])) {
+    let entry: IngressGateway = gateway::entry(snapshot);
+    if !entry.listeners.iter().filter_map(|listener| listener.tls.as_ref()).chain([&entry.tls]).any(|tls| tls.enabled) {
         return Vec::new();
     }
     let (datacenter, domain) = (&snapshot.proxy.datacenter, &snapshot.proxy.dns_domain);

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::{EntryKind, Json};
+use model::entry::EntryFields;
+use model::{CheckServiceNode, ConfigEntry, EntryKind, ServiceKind};
+use serde::de::DeserializeOwned;
 
 /// An input. Its value is the JSON of the HTTP API.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -108,9 +110,19 @@ impl InputKey {
     pub(crate) fn instances(service: &str, datacenter: &str, filter: &str) -> Self {
         let filter = match filter {
             "" => String::new(),
-            filter => format!("({filter}) or Service.Kind == {:?}", model::TERMINATING_GATEWAY),
+            filter => format!("({filter}) or Service.Kind == {:?}", ServiceKind::TerminatingGateway.as_str()),
         };
         Self::Instances { service: service.to_owned(), datacenter: datacenter.to_owned(), filter }
+    }
+
+    fn has_invalid_entry(&self, document: &[u8]) -> bool {
+        match self {
+            Self::ServiceDefaults | Self::ProxyDefaults | Self::ConfigEntry { .. } => {
+                serde_json::from_slice::<Option<ConfigEntry>>(document).is_err()
+            }
+            Self::ConfigEntries { .. } => serde_json::from_slice::<Option<Vec<ConfigEntry>>>(document).is_err(),
+            _ => false,
+        }
     }
 
     /// Returns whether a proxy keeps its configuration until the servers have answered for this input. The others concern
@@ -160,7 +172,14 @@ pub struct ChainKey {
 
 /// The inputs that are known. A clone shares the keys and documents.
 #[derive(Clone, Debug, Default)]
-pub struct Inputs(BTreeMap<Arc<InputKey>, Option<Bytes>>);
+pub struct Inputs(BTreeMap<Arc<InputKey>, Input>);
+
+#[derive(Clone, Debug)]
+struct Input {
+    document: Option<Bytes>,
+    /// It has a config entry that this version cannot decode.
+    is_invalid: bool,
+}
 
 impl Inputs {
     /// Stores the current JSON of an input; `None` if it cannot be read. That never replaces a known document. Returns
@@ -168,9 +187,10 @@ impl Inputs {
     pub fn set(&mut self, key: impl Into<Arc<InputKey>>, document: Option<Bytes>) -> bool {
         let key = key.into();
         let known = self.0.get(&key);
-        let is_new = known.is_none_or(|known| document.is_some() && *known != document);
+        let is_new = known.is_none_or(|known| document.is_some() && known.document != document);
         if is_new {
-            self.0.insert(key, document);
+            let is_invalid = document.as_ref().is_some_and(|document| key.has_invalid_entry(document));
+            self.0.insert(key, Input { document, is_invalid });
         }
         is_new
     }
@@ -186,9 +206,29 @@ impl Inputs {
         self.0.contains_key(key)
     }
 
-    /// Parses an input; `null` if it is not known.
-    pub(crate) fn json(&self, key: &InputKey) -> Json {
-        let document = self.0.get(key).and_then(Option::as_ref);
-        document.and_then(|document| serde_json::from_slice(document).ok()).unwrap_or_default()
+    /// Decodes an input; `None` if it is not known or not valid.
+    pub(crate) fn read<T: DeserializeOwned>(&self, key: &InputKey) -> Option<T> {
+        serde_json::from_slice(self.0.get(key)?.document.as_ref()?).ok()
+    }
+
+    /// Returns the instances in an input; none if it is not known.
+    pub(crate) fn rows(&self, key: &InputKey) -> Vec<CheckServiceNode> {
+        self.read(key).unwrap_or_default()
+    }
+
+    /// Returns the fields of a config entry; the defaults if there is none. See [`Self::invalid_entry`].
+    pub(crate) fn entry<T: EntryFields>(&self, key: &InputKey) -> T {
+        self.read::<ConfigEntry>(key).and_then(|entry| entry.get().cloned()).unwrap_or_default()
+    }
+
+    /// Returns all config entries of a kind with their names.
+    pub(crate) fn entries<T: EntryFields>(&self) -> Vec<(String, T)> {
+        let all: Vec<ConfigEntry> = self.read(&InputKey::ConfigEntries { kind: T::KIND }).unwrap_or_default();
+        all.iter().filter_map(|entry| Some((entry.name.clone(), entry.get::<T>()?.clone()))).collect()
+    }
+
+    /// Returns the reason to deny all traffic if a config entry cannot be decoded, because it may protect something.
+    pub(crate) fn invalid_entry(&self) -> Option<String> {
+        self.0.values().any(|input| input.is_invalid).then(|| "a config entry that it cannot decode".to_owned())
     }
 }

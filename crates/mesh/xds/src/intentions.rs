@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use connect_ca::Identity;
-use model::{Intention, Json, WILDCARD};
+use model::entry::{HeaderPermission, HttpPermission, Permission};
+use model::{Intention, IntentionAction, IntentionRule as Rule, Json, WILDCARD};
 use serde_json::{Map, json};
 
-use crate::envoy::{all_of, any, any_of, list, literal_pattern, text};
+use crate::envoy::{all_of, any, any_of, literal_pattern};
 use crate::jwt;
 use crate::paths::{PathRule, traversal};
 
@@ -15,21 +16,15 @@ pub(crate) const NETWORK_FILTER: &str = "envoy.extensions.filters.network.rbac.v
 /// Type of the filter for requests.
 pub(crate) const HTTP_FILTER: &str = "envoy.extensions.filters.http.rbac.v3.RBAC";
 
+/// Envoy's name for the header `Host`.
+const AUTHORITY: &str = ":authority";
+
 /// Permissions that are compared in one list. Each repeats the denials before it, so longer lists are split.
 const FLAT_PERMISSIONS_MAX: usize = 16;
 
 /// Returns the name of the filter for requests or connections, which is also that of the resource with its settings.
 pub(crate) fn filter_name(is_http: bool) -> &'static str {
     if is_http { "intentions-http" } else { "intentions-tcp" }
-}
-
-/// Decision about a caller.
-#[derive(Clone, Debug, PartialEq)]
-enum Rule {
-    Allow,
-    Deny,
-    /// Depends on the request; the first match decides.
-    Requests(Vec<Json>),
 }
 
 /// Callers of a service: first those with an intention of their own, then all others.
@@ -53,18 +48,17 @@ impl Policy {
         let others = if allows_by_default { Rule::Allow } else { Rule::Deny };
         let [mut tokens, mut general_tokens] = [None, None];
         // Tokens that are left in the intentions deny.
-        for intention in intentions.iter_mut().filter(|it| is_http && !it.jwt.is_null()) {
+        for intention in intentions.iter_mut().filter(|it| is_http && it.jwt.is_some()) {
             let required = if intention.destination_name == WILDCARD { &mut general_tokens } else { &mut tokens };
-            *required = jwt::permission(&intention.jwt.take());
+            *required = intention.jwt.take().as_ref().and_then(jwt::permission);
         }
         let (callers, decided_by_service) = (BTreeMap::new(), Vec::new());
         let mut policy =
             Self { callers, others, allows_by_default, tokens, general_tokens, decided_by_service, is_of_peer: false };
         for intention in Intention::effective(intentions) {
-            let rule = match intention.permissions {
-                Json::Array(permissions) if is_http => Rule::Requests(permissions),
-                Json::Null if intention.action == "allow" => Rule::Allow,
-                _ => Rule::Deny,
+            let rule = match intention.rule() {
+                Rule::Http(_) if !is_http => Rule::Deny,
+                rule => rule,
             };
             if intention.destination_name != WILDCARD && policy.general_tokens.is_some() {
                 policy.decided_by_service.push(intention.source_name.to_lowercase());
@@ -92,13 +86,15 @@ impl Policy {
 
     /// Returns the policy in which all callers with a regular expression in their permissions are denied.
     pub(crate) fn without_patterns(&self) -> Self {
-        let has_pattern = |permission: &Json| {
-            let http = &permission["HTTP"];
-            !text(http, "PathRegex").is_empty() || list(http, "Header").iter().any(|it| !text(it, "Regex").is_empty())
+        let has_pattern = |permission: &Permission| {
+            permission
+                .http
+                .iter()
+                .any(|http| !http.path_regex.is_empty() || http.header.iter().any(|it| !it.regex.is_empty()))
         };
         let mut policy = self.clone();
         for rule in policy.callers.values_mut().chain([&mut policy.others]) {
-            if matches!(rule, Rule::Requests(permissions) if permissions.iter().any(has_pattern)) {
+            if matches!(rule, Rule::Http(permissions) if permissions.iter().any(has_pattern)) {
                 *rule = Rule::Deny;
             }
         }
@@ -138,14 +134,18 @@ impl Policy {
 
     /// Returns the requests that a rule allows; `None` for none.
     fn permission(&self, rule: &Rule) -> Option<Json> {
-        let Rule::Requests(permissions) = rule else { return (*rule == Rule::Allow).then(|| json!({"any": true})) };
+        let Rule::Http(permissions) = rule else { return (*rule == Rule::Allow).then(|| json!({"any": true})) };
         let mut decisions = Vec::new();
-        if permissions.iter().any(|permission| PathRule::of(&permission["HTTP"]) != PathRule::Any) {
+        if permissions
+            .iter()
+            .filter_map(|it| it.http.as_ref())
+            .any(|http| PathRule::of_permission(http) != PathRule::Any)
+        {
             decisions.push((false, PathRule::Pattern(&traversal()).permission()));
         }
-        for permission in permissions {
-            let (allows, http) = (text(permission, "Action") == "allow", &permission["HTTP"]);
-            match jwt::permission(&permission["JWT"]).filter(|_| allows) {
+        for Permission { action, http, jwt } in permissions {
+            let (allows, http) = (*action == IntentionAction::Allow, &http.clone().unwrap_or_default());
+            match jwt.as_ref().and_then(jwt::permission).filter(|_| allows) {
                 // Without the token, no later permission allows these requests.
                 Some(token) => {
                     decisions.extend([(true, all_of(vec![request(http, true), token])), (false, request(http, false))]);
@@ -203,9 +203,10 @@ fn caller(trust_domain: &str, name: Option<&str>, is_of_peer: bool) -> Json {
 }
 
 /// Matches the requests that a permission is about.
-fn request(http: &Json, allows: bool) -> Json {
+fn request(http: &HttpPermission, allows: bool) -> Json {
+    let HttpPermission { path_exact, path_prefix, path_regex, header: headers, methods } = http;
     let mut rules = Vec::new();
-    match PathRule::of(http) {
+    match PathRule::new(path_exact, path_prefix, path_regex) {
         PathRule::Any => {}
         path if allows => {
             rules.push(path.permission());
@@ -216,44 +217,93 @@ fn request(http: &Json, allows: bool) -> Json {
             rules.push(any_of(std::iter::once(path.permission()).chain(others).collect()));
         }
     }
-    for header in list(http, "Header") {
-        let mut matcher = header_matcher(header);
-        // Envoy's inverted comparisons do not match a missing header, so a caller could avoid a denial by leaving it out.
-        let is_inverted_denial = !allows && matcher["invert_match"].take() == true;
-        let rule = json!({"header": matcher});
-        rules.push(if is_inverted_denial { json!({"not_rule": rule}) } else { rule });
-    }
-    let method = |method: &Json| json!({"header": {"name": ":method", "string_match": {"exact": method}}});
-    let methods: Vec<Json> = list(http, "Methods").iter().map(method).collect();
+    rules.extend(headers.iter().map(|header| header_rule(header, allows)));
+    let method = |method: &String| json!({"header": {"name": ":method", "string_match": {"exact": method}}});
+    let methods: Vec<Json> = methods.iter().map(method).collect();
     if !methods.is_empty() {
         rules.push(json!({"or_rules": {"rules": methods}}));
     }
     all_of(rules)
 }
 
+/// Matches the requests whose header a permission is about.
+fn header_rule(header: &HeaderPermission, allows: bool) -> Json {
+    let plain = HeaderPermission { invert: false, ..header.clone() };
+    let rule = |header: &HeaderPermission| json!({"header": header_matcher(header)});
+    // A host that is denied, or excepted from what is allowed, must match in all its spellings.
+    if is_host(&header.name) && allows == header.invert {
+        let any_spelling = any_of(host_spellings(&plain).iter().map(rule).collect());
+        return if header.invert { json!({"not_rule": any_spelling}) } else { any_spelling };
+    }
+    // Envoy's inverted comparisons do not match a missing header, so a caller could avoid a denial by leaving it out.
+    if header.invert && !allows { json!({"not_rule": rule(&plain)}) } else { rule(header) }
+}
+
+fn is_host(header: &str) -> bool {
+    header.eq_ignore_ascii_case("host") || header.eq_ignore_ascii_case(AUTHORITY)
+}
+
+/// Returns conditions that match a host in any case, with a final dot, and with any port unless it has one.
+fn host_spellings(header: &HeaderPermission) -> Vec<HeaderPermission> {
+    let any = || HeaderPermission { name: header.name.clone(), ignore_case: true, ..HeaderPermission::default() };
+    let mut all = vec![HeaderPermission { ignore_case: true, ..header.clone() }];
+    let is_exact = !header.exact.is_empty();
+    let given = if is_exact { &header.exact } else { &header.suffix };
+    if !given.is_empty() {
+        let ending = |text| {
+            if is_exact {
+                HeaderPermission { exact: text, ..any() }
+            } else {
+                HeaderPermission { suffix: text, ..any() }
+            }
+        };
+        let going_on = |text| {
+            if is_exact {
+                HeaderPermission { prefix: text, ..any() }
+            } else {
+                HeaderPermission { contains: text, ..any() }
+            }
+        };
+        let with_port = given.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+        let host = with_port.map_or(given.as_str(), |(host, _)| host).trim_end_matches('.');
+        for host in [host.to_owned(), format!("{host}.")].into_iter().filter(|host| !host.is_empty()) {
+            match with_port {
+                Some((_, port)) => all.push(ending(format!("{host}:{port}"))),
+                None => all.extend([going_on(format!("{host}:")), ending(host)]),
+            }
+        }
+    } else if !header.regex.is_empty() {
+        let pattern = header.regex.strip_suffix('$').filter(|it| !it.ends_with('\\')).unwrap_or(&header.regex);
+        all.push(HeaderPermission { regex: format!(r"(?:{pattern})\.?(?::[0-9]*)?"), ..any() });
+    }
+    all
+}
+
 /// Matches the method of a request.
-pub(crate) fn method_matcher(methods: &[&str]) -> Json {
-    let methods: Vec<String> = methods.iter().copied().map(literal_pattern).collect();
+pub(crate) fn method_matcher(methods: &[String]) -> Json {
+    let methods: Vec<String> = methods.iter().map(|method| literal_pattern(method)).collect();
     json!({"name": ":method", "string_match": {"safe_regex": {"regex": methods.join("|")}}})
 }
 
 /// Matches a header as intentions and routes describe it.
-pub(crate) fn header_matcher(header: &Json) -> Json {
-    let ways = [("Exact", "exact"), ("Prefix", "prefix"), ("Suffix", "suffix"), ("Contains", "contains")];
-    let way = ways.into_iter().find(|(field, _)| !text(header, field).is_empty());
-    let mut matcher = json!({"name": text(header, "Name")});
+pub(crate) fn header_matcher(header: &HeaderPermission) -> Json {
+    // A header without a comparison must be present.
+    let HeaderPermission { name, present: _, exact, prefix, suffix, contains, regex, invert, ignore_case } = header;
+    let ways = [("exact", exact), ("prefix", prefix), ("suffix", suffix), ("contains", contains)];
+    let way = ways.into_iter().find(|(_, value)| !value.is_empty());
+    let mut matcher = json!({"name": if is_host(name) { AUTHORITY } else { name }});
     match way {
-        Some((field, way)) => matcher["string_match"] = json!({way: text(header, field)}),
-        None if !text(header, "Regex").is_empty() => {
-            let flags = if header["IgnoreCase"] == true { "(?i)" } else { "" };
-            matcher["string_match"] = json!({"safe_regex": {"regex": format!("{flags}{}", text(header, "Regex"))}});
+        Some((way, value)) => matcher["string_match"] = json!({way: value}),
+        None if !regex.is_empty() => {
+            let flags = if *ignore_case { "(?i)" } else { "" };
+            matcher["string_match"] = json!({"safe_regex": {"regex": format!("{flags}{regex}")}});
         }
         None => matcher["present_match"] = true.into(),
     }
-    if header["IgnoreCase"] == true && way.is_some() {
+    if *ignore_case && way.is_some() {
         matcher["string_match"]["ignore_case"] = true.into();
     }
-    if header["Invert"] == true {
+    if *invert {
         matcher["invert_match"] = true.into();
     }
     matcher
@@ -295,10 +345,13 @@ impl IntentionFilter {
 
 #[cfg(test)]
 mod tests {
+    use model::protection::decode;
+
     use super::*;
+    use crate::envoy::list;
 
     fn intention(source: &str, action: &str, precedence: i64) -> Intention {
-        Intention { source_name: source.to_owned(), action: action.to_owned(), precedence, ..Intention::default() }
+        Intention { source_name: source.to_owned(), action: action.into(), precedence, ..Intention::default() }
     }
 
     #[test]
@@ -327,7 +380,7 @@ mod tests {
             {"Action": "deny", "HTTP": {"PathPrefix": "/admin"}},
             {"Action": "allow", "HTTP": {"PathExact": "/", "Methods": ["GET", "HEAD"]}},
         ]);
-        let web = Intention { permissions, ..intention("web", "", 9) };
+        let web = Intention { permissions: decode(&permissions).unwrap(), ..intention("web", "", 9) };
         let on_http = Policy::new(vec![web.clone()], false, true);
         let allowed = on_http.permission(&on_http.callers["web"]).unwrap();
         let root = json!({"and_rules": {"rules": [
@@ -337,7 +390,7 @@ mod tests {
                 {"header": {"name": ":method", "string_match": {"exact": "HEAD"}}},
             ]}},
         ]}});
-        let (admin, traversal) = (request(&json!({"PathPrefix": "/admin"}), false), traversal());
+        let (admin, traversal) = (request(&decode(&json!({"PathPrefix": "/admin"})).unwrap(), false), traversal());
         let denied = [PathRule::Pattern(&traversal).permission(), admin];
         let expected = json!({"and_rules": {"rules": [root, {"not_rule": {"or_rules": {"rules": denied}}}]}});
         assert_eq!(allowed, json!({"or_rules": {"rules": [expected]}}));

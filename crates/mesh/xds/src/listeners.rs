@@ -102,7 +102,7 @@ pub(crate) fn public(snapshot: &Snapshot<'_>) -> Option<Json> {
     let (inbound, mut chain) = public_chain(snapshot, Callers::Local);
     if let Some(own) = &config.envoy_public_listener_json {
         // Its routes are the user's.
-        let loses_limits = model::protection::is_set(&settings["RateLimits"]["InstanceLevel"]["Routes"]);
+        let loses_limits = settings.rate_limits.has_routes();
         return overrides::public_listener(&own.0, &inbound, &chain).filter(|_| !loses_limits);
     }
     let filters = |inbound: &Inbound<'_>| inbound.filters(PUBLIC, json!({"cluster": clusters::local_name(snapshot)}));

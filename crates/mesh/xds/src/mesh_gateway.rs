@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 
+use model::entry::ServiceResolver;
 use model::protection::{Extension, ExtensionKind};
-use model::{EntryKind, Json, MESH_GATEWAY, PeerMeta, same_name};
-use serde::Deserialize as _;
+use model::{EntryKind, Json, PeerMeta, ServiceKind, same_name};
+
 use serde_json::json;
 
 use crate::clusters::{self, TargetCluster};
-use crate::envoy::{extension, text};
+use crate::envoy::extension;
 use crate::filters;
 use crate::gateway::Resolver;
 use crate::inputs::InputKey;
@@ -58,16 +59,16 @@ fn peer_routes(snapshot: &Snapshot<'_>) -> BTreeMap<String, String> {
 }
 
 fn other_datacenters(snapshot: &Snapshot<'_>) -> Vec<String> {
-    let mut all = Vec::<String>::deserialize(snapshot.inputs.json(&InputKey::Datacenters)).unwrap_or_default();
+    let mut all = snapshot.inputs.read::<Vec<String>>(&InputKey::Datacenters).unwrap_or_default();
     all.retain(|datacenter| *datacenter != snapshot.proxy.datacenter);
     all
 }
 
 fn services(snapshot: &Snapshot<'_>) -> Vec<(String, Resolver)> {
-    let resolvers = snapshot.inputs.json(&RESOLVERS);
+    let resolvers = snapshot.inputs.entries::<ServiceResolver>();
     let with_resolver = |service: String| {
-        let own = resolvers.as_array().into_iter().flatten().find(|entry| same_name(text(entry, "Name"), &service));
-        (service, own.map(Resolver::read).unwrap_or_default())
+        let own = resolvers.iter().find(|(name, _)| same_name(name, &service));
+        (service, own.map(|(_, entry)| Resolver(entry.clone())).unwrap_or_default())
     };
     snapshot.service_names().into_iter().map(with_resolver).collect()
 }
@@ -79,8 +80,12 @@ fn suffix(snapshot: &Snapshot<'_>, datacenter: &str) -> String {
 
 /// Returns the extension because of which the gateway passes nothing on: it cannot look into connections.
 pub(crate) fn blocked_by(snapshot: &Snapshot<'_>) -> Option<String> {
-    let is_lost = |it: &Extension| it.proxy_kind == Some(MESH_GATEWAY) && it.kind != ExtensionKind::Dispensable;
-    Extension::all(&snapshot.settings).find(is_lost).map(|extension| extension.field())
+    let is_lost =
+        |it: &Extension| it.proxy_kind == Some(ServiceKind::MeshGateway) && it.kind != ExtensionKind::Dispensable;
+    Extension::all(&snapshot.settings.proxy.envoy_extensions)
+        .find(is_lost)
+        .map(|extension| extension.field())
+        .or_else(|| snapshot.inputs.invalid_entry())
 }
 
 /// Returns the filter chains. Each requires a name of the mesh, so that callers cannot choose any other cluster.
@@ -111,7 +116,7 @@ pub(crate) fn targets(snapshot: &Snapshot<'_>) -> Vec<TargetCluster> {
     let mut all = Vec::new();
     for datacenter in other_datacenters(snapshot) {
         let name = suffix(snapshot, &datacenter);
-        let endpoints = clusters::healthy(&snapshot.inputs.json(&InputKey::Gateways { datacenter }), true, false);
+        let endpoints = clusters::healthy(&snapshot.inputs.rows(&InputKey::Gateways { datacenter }), true, false);
         let options = keepalive(&snapshot.config);
         all.push(TargetCluster { options, ..Resolver::default().cluster(snapshot, name, endpoints) });
     }
@@ -122,7 +127,7 @@ pub(crate) fn targets(snapshot: &Snapshot<'_>) -> Vec<TargetCluster> {
     let datacenter = &snapshot.proxy.datacenter;
     for (service, resolver) in services(snapshot) {
         for (name, subset) in resolver.all_subsets() {
-            let rows = snapshot.inputs.json(&InputKey::instances(&service, datacenter, &subset.filter));
+            let rows = snapshot.inputs.rows(&InputKey::instances(&service, datacenter, &subset.filter));
             let name = snapshot.server_name(name, &service, datacenter).to_lowercase();
             all.push(resolver.cluster(snapshot, name, clusters::healthy(&rows, false, subset.only_passing)));
         }

@@ -6,9 +6,8 @@
 use std::fmt::Write as _;
 
 use model::Json;
+use model::entry::{HttpMatch, HttpPermission};
 use serde_json::json;
-
-use crate::envoy::text;
 
 /// Anything that a service may take for a slash.
 const SLASH: &str = r"(?:/|\\|%2[fF]|%5[cC])";
@@ -43,9 +42,14 @@ impl<'a> PathRule<'a> {
         }
     }
 
-    /// Reads `HTTP` of a permission or route.
-    pub(crate) fn of(http: &'a Json) -> Self {
-        Self::new(text(http, "PathExact"), text(http, "PathPrefix"), text(http, "PathRegex"))
+    /// Returns the condition of a route.
+    pub(crate) fn of(http: &'a HttpMatch) -> Self {
+        Self::new(&http.path_exact, &http.path_prefix, &http.path_regex)
+    }
+
+    /// Returns the condition of a permission.
+    pub(crate) fn of_permission(http: &'a HttpPermission) -> Self {
+        Self::new(&http.path_exact, &http.path_prefix, &http.path_regex)
     }
 
     /// Returns the match of a route.

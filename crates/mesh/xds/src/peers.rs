@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use model::entry::Mesh;
 use model::{
-    ChainGateway, ChainNode, ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, Json, MeshPeer, PeerMeta,
-    same_name,
+    ChainNode, ChainResolver, ChainTarget, CheckServiceNode, DiscoveryChain, Json, MeshGatewayConfig, MeshPeer,
+    PeerMeta, same_name,
 };
-use serde::Deserialize as _;
 
 use crate::clusters::{self, CONNECT_TIMEOUT, Endpoint};
 use crate::envoy::{ROOTS, outbound_tls_with};
@@ -50,7 +50,7 @@ pub(crate) fn input(role: Role) -> InputKey {
 
 /// Returns the peers of a proxy; none if they cannot be read.
 pub(crate) fn read(inputs: &Inputs, role: Role) -> Vec<MeshPeer> {
-    let mut peers = Vec::<MeshPeer>::deserialize(inputs.json(&input(role))).unwrap_or_default();
+    let mut peers = inputs.read::<Vec<MeshPeer>>(&input(role)).unwrap_or_default();
     for peer in &mut peers {
         // Envoy takes it for a wildcard in a server name, or rejects the whole listener.
         peer.exported.retain(|service| !service.contains('*'));
@@ -66,7 +66,7 @@ pub(crate) fn callers<'s>(snapshot: &'s Snapshot<'_>, service: &str) -> Vec<Call
 
 /// A service that a peer exports to this cluster.
 pub(crate) struct Imported {
-    rows: Json,
+    rows: Vec<CheckServiceNode>,
     /// `None` if the peer is unknown, does not export it, or describes it in a way that cannot be used.
     meta: Option<PeerMeta>,
     roots: String,
@@ -78,9 +78,8 @@ impl Imported {
     }
 
     pub(crate) fn new(snapshot: &Snapshot<'_>, peer: &str, service: &str) -> Self {
-        let rows = snapshot.inputs.json(&Self::input(peer, service));
-        let first = CheckServiceNode::deserialize(&rows[0]).ok();
-        let meta = first.and_then(|row| PeerMeta::deserialize(&row.service.connect[PeerMeta::KEY]).ok());
+        let rows = snapshot.inputs.rows(&Self::input(peer, service));
+        let meta = rows.first().and_then(|row| row.service.connect.peer_meta.clone());
         // A peer must not claim a name of this mesh, which gateways would route to it.
         let is_usable = |meta: &PeerMeta| {
             let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(&byte);
@@ -107,7 +106,7 @@ impl Imported {
     }
 
     /// Returns the TLS settings for connections to it. They accept no server while it cannot be called.
-    pub(crate) fn tls(&self, mesh: &Json) -> Json {
+    pub(crate) fn tls(&self, mesh: &Mesh) -> Json {
         match self.meta.as_ref().zip(self.server_name()) {
             Some((meta, name)) => outbound_tls_with(mesh, name, &meta.uris[..1], &self.roots),
             None => outbound_tls_with(mesh, "", &[NOBODY.to_owned()], ROOTS),
@@ -127,7 +126,7 @@ pub(crate) fn chain(snapshot: &Snapshot<'_>, peer: &str, service: &str, config: 
     let target = ChainTarget {
         service: service.to_owned(),
         peer: peer.to_owned(),
-        mesh_gateway: ChainGateway { mode: config.mesh_gateway.mode.clone() },
+        mesh_gateway: MeshGatewayConfig { mode: config.mesh_gateway.mode.clone() },
         ..ChainTarget::default()
     };
     DiscoveryChain {
@@ -139,6 +138,7 @@ pub(crate) fn chain(snapshot: &Snapshot<'_>, peer: &str, service: &str, config: 
         start_node: service.to_owned(),
         nodes: BTreeMap::from([(service.to_owned(), ChainNode { resolver: Some(resolver), ..ChainNode::default() })]),
         targets: BTreeMap::from([(service.to_owned(), target)]),
+        ..DiscoveryChain::default()
     }
 }
 
@@ -169,7 +169,8 @@ mod tests {
 
     #[test]
     fn a_peer_cannot_take_the_names_of_this_mesh() {
-        let service = NodeService { kind: model::MESH_GATEWAY.to_owned(), port: 8443, ..NodeService::default() };
+        let service =
+            NodeService { kind: model::ServiceKind::MeshGateway.into(), port: 8443, ..NodeService::default() };
         let (datacenter, dns_domain) = ("dc1".to_owned(), "consul".to_owned());
         let proxy = Proxy {
             service: Arc::new(service),
@@ -180,6 +181,7 @@ mod tests {
         };
         let routes = |name: &str| {
             let connect = json!({"PeerMeta": {"SNI": [name], "SpiffeID": ["spiffe://x"]}});
+            let connect = serde_json::from_value(connect).unwrap();
             let service = Arc::new(NodeService { connect, ..NodeService::default() });
             let row = CheckServiceNode { node: Arc::default(), service, checks: Vec::new() };
             let mut inputs = Inputs::default();

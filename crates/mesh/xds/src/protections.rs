@@ -1,19 +1,19 @@
 //! Settings that protect a service, and the traffic that is denied because one of them cannot be enforced.
 
-use model::protection::{Direction, Enforcer, Extension, ExtensionKind, Program, is_set};
-use model::{API_GATEWAY, INGRESS_GATEWAY, Json};
+use model::entry::ProxyDefaults;
+use model::protection::{Direction, Enforcer, Extension, ExtensionKind, Program, is_set, setting};
+use model::{DEFAULT_NAMESPACE, Json, MergedProxy, ServiceKind, is_default};
 
 use crate::resource::{Kind, OnRejection};
-use crate::snapshot::{Proxy, Role, Snapshot, Upstream, setting};
+use crate::snapshot::{Proxy, Role, Snapshot, Upstream};
 use crate::{gateway, jwt, listeners, mesh_gateway, terminating_gateway};
 
 /// Removes the extensions for callers of sidecars from `proxy-defaults`, for gateways into the mesh. Their listeners have all
 /// other extensions, whatever the direction.
-pub(crate) fn retain_extensions_of(proxy: &Proxy, defaults: &mut Json) {
-    let is_edge = [API_GATEWAY, INGRESS_GATEWAY].contains(&proxy.service.kind.as_str());
-    if let Some(Json::Array(extensions)) = defaults.get_mut("EnvoyExtensions").filter(|_| is_edge) {
+pub(crate) fn retain_extensions_of(proxy: &Proxy, defaults: &mut ProxyDefaults) {
+    if proxy.service.kind.known().is_some_and(ServiceKind::is_edge) {
         let is_of_sidecars = |it: Extension| it.direction == Some(Direction::Inbound) && it.proxy_kind.is_none();
-        extensions.retain(|extension| !is_of_sidecars(Extension::read(extension)));
+        defaults.envoy_extensions.retain(|extension| !is_of_sidecars(Extension::read(extension)));
     }
 }
 
@@ -24,20 +24,24 @@ fn is_essential(extension: &Extension) -> bool {
 
 impl Snapshot<'_> {
     /// Returns this proxy with settings: its own, or those of a service behind it.
-    pub(crate) fn enforcer<'s>(&'s self, settings: &'s Json) -> Enforcer<'s> {
-        Enforcer { program: Program::Envoy, kind: &self.proxy.service.kind, settings, mesh: &self.mesh }
+    pub(crate) fn enforcer<'s>(&'s self, settings: &'s MergedProxy) -> Enforcer<'s> {
+        let kind = self.proxy.service.kind.known().unwrap_or(ServiceKind::ConnectProxy);
+        Enforcer { program: Program::Envoy, kind, settings, mesh: &self.mesh }
     }
 
     /// Returns the setting because of which a sidecar denies all callers.
     pub(crate) fn blocks_callers(&self) -> Option<String> {
-        self.enforcer(&self.settings).blocks_callers(self.config.is_http()).or_else(|| self.invalid_protection.clone())
+        self.enforcer(&self.settings)
+            .blocks_callers(self.config.is_http())
+            .or_else(|| self.invalid_protection.clone())
+            .or_else(|| self.inputs.invalid_entry())
     }
 
     /// Returns the setting because of which an upstream with this `Config` must not be called.
     pub(crate) fn blocks_upstream(&self, upstream: &Upstream, config: &Json) -> Option<String> {
         let (enforcer, is_http) = (self.enforcer(&self.settings), upstream.is_http());
         let of_edge = || {
-            let rate_limits = is_set(&self.settings["RateLimits"]).then(|| "RateLimits".to_owned());
+            let rate_limits = self.settings.rate_limits.is_set().then(|| "RateLimits".to_owned());
             let is_edge = matches!(self.role, Role::IngressGateway | Role::ApiGateway);
             enforcer.blocks_callers(is_http).or(rate_limits).filter(|_| is_edge)
         };
@@ -47,7 +51,7 @@ impl Snapshot<'_> {
             let needed = own.and(enforcer.extensions(Direction::Outbound).find(is_essential))?;
             Some(format!("{} in envoy_listener_json", needed.field()))
         };
-        enforcer.blocks_upstream(config, is_http).or_else(of_edge).or_else(lost)
+        enforcer.blocks_upstream(config, is_http).or_else(of_edge).or_else(lost).or_else(|| self.inputs.invalid_entry())
     }
 
     /// Returns the settings that have no effect although they are given, because they are invalid or not supported.
@@ -55,10 +59,14 @@ impl Snapshot<'_> {
     pub fn ignored(&self) -> Vec<String> {
         let of_upstreams = self.upstreams.iter().flat_map(|it| it.ignored.iter().map(|key| (&it.id, key)));
         let of_upstreams = of_upstreams.map(|(id, key)| format!("{key} of the upstream {id}"));
-        let upstreams = crate::envoy::list(&self.settings, "Upstreams");
-        let has = |field: &str| upstreams.iter().any(|it| is_set(&it[field]) && it[field] != model::DEFAULT_NAMESPACE);
-        let unsupported = ["DestinationNamespace", "DestinationPort"].into_iter().filter(|field| has(field));
-        let unsupported = unsupported.chain(is_set(&self.settings["LocalServicePorts"]).then_some("LocalServicePorts"));
+        let proxy = &self.settings.proxy;
+        let has_namespace = |it: &model::Upstream| !matches!(it.destination_namespace.as_str(), "" | DEFAULT_NAMESPACE);
+        let unsupported = [
+            ("DestinationNamespace", proxy.upstreams.iter().any(has_namespace)),
+            ("DestinationPort", proxy.upstreams.iter().any(|it| !it.destination_port.is_empty())),
+            ("LocalServicePorts", !proxy.local_service_ports.is_empty()),
+        ];
+        let unsupported = unsupported.into_iter().filter_map(|(field, is_given)| is_given.then_some(field));
         self.ignored
             .iter()
             .cloned()
@@ -102,14 +110,16 @@ impl Snapshot<'_> {
                 is_gateway
                     || !self.peers.is_empty()
                     || self.dialed.is_some()
-                    || [&self.mesh["TLS"], &self.mesh["HTTP"], &self.settings["RateLimits"]].into_iter().any(is_set)
-                    || Extension::all(&self.settings).any(|extension| is_essential(&extension))
-                    || keys.iter().any(|key| is_set(&setting(&self.settings["Config"], key)))
+                    || self.mesh.tls.is_some()
+                    || self.mesh.http.is_some()
+                    || self.settings.rate_limits.is_set()
+                    || Extension::all(&self.settings.proxy.envoy_extensions).any(|extension| is_essential(&extension))
+                    || keys.iter().any(|key| is_set(&setting(&self.settings.proxy.config, key)))
                     || self.upstreams.iter().any(|upstream| upstream.config.envoy_listener_json.is_some())
                     || jwt::has_providers(self.inputs)
             }
             Kind::Cluster => {
-                is_set(&self.mesh["TLS"]["Outgoing"])
+                !is_default(&self.mesh.outgoing_tls())
                     || is_set(&document["circuit_breakers"])
                     || self.role == Role::TerminatingGateway
                     || self.config.envoy_local_cluster_json.is_some()
@@ -127,17 +137,16 @@ impl Snapshot<'_> {
 mod tests {
     use std::sync::Arc;
 
-    use model::{CONNECT_PROXY, EntryKind, NodeService, TERMINATING_GATEWAY};
+    use model::{EntryKind, NodeService};
     use serde_json::json;
 
     use super::*;
     use crate::{InputKey, Inputs};
 
     /// Returns the text of the resources of a kind for the proxy of `api`, with entries that were stored without validation.
-    fn rendered(proxy_kind: &str, entries: &[(InputKey, Json)], kind: Kind) -> String {
-        let proxy = json!({"DestinationServiceName": "api"});
-        let service =
-            NodeService { kind: proxy_kind.to_owned(), service: "api".into(), proxy, ..NodeService::default() };
+    fn rendered(proxy_kind: ServiceKind, entries: &[(InputKey, Json)], kind: Kind) -> String {
+        let proxy = serde_json::from_value(json!({"DestinationServiceName": "api"})).unwrap();
+        let service = NodeService { kind: proxy_kind.into(), service: "api".into(), proxy, ..NodeService::default() };
         let proxy = Proxy {
             service: Arc::new(service),
             datacenter: "dc1".to_owned(),
@@ -151,6 +160,13 @@ mod tests {
         let intentions = [InputKey::Intentions, InputKey::IntentionsOf { service: "api".to_owned() }];
         let always = intentions.map(|key| (key, json!({"api": []})));
         for (key, document) in always.iter().chain(&[(InputKey::GatewayServices, json!([link]))]).chain(entries) {
+            let mut document = document.clone();
+            match key {
+                InputKey::ServiceDefaults => document["Kind"] = "service-defaults".into(),
+                InputKey::ProxyDefaults => document["Kind"] = "proxy-defaults".into(),
+                InputKey::ConfigEntry { kind, .. } => document["Kind"] = kind.as_str().into(),
+                _ => {}
+            }
             inputs.set(key.clone(), Some(document.to_string().into()));
         }
         json!(Snapshot::new(&proxy, &inputs).documents(kind)).to_string()
@@ -161,13 +177,16 @@ mod tests {
         let of_service = InputKey::ConfigEntry { kind: EntryKind::ServiceDefaults, name: "api".to_owned() };
         let authorization = json!({"EnvoyExtensions": [{"Name": "builtin/ext-authz", "Required": true}]});
         let lua = json!({"EnvoyExtensions": [{"Name": "builtin/lua", "Arguments": {"Script": "x"}}]});
-        for (kind, own) in [(CONNECT_PROXY, InputKey::ServiceDefaults), (TERMINATING_GATEWAY, of_service)] {
+        for (kind, own) in
+            [(ServiceKind::ConnectProxy, InputKey::ServiceDefaults), (ServiceKind::TerminatingGateway, of_service)]
+        {
             let denies = |defaults: &Json, global: &Json| {
                 let entries = [(own.clone(), defaults.clone()), (InputKey::ProxyDefaults, global.clone())];
                 rendered(kind, &entries, Kind::Filter).contains(r#""policies":{}"#)
             };
             assert!(!denies(&lua, &Json::Null));
             assert!(denies(&authorization, &Json::Null));
+            assert!(denies(&json!({"MutualTLSMode": "of a later version"}), &Json::Null));
             assert!(denies(&lua, &authorization), "a service cannot replace the extensions of the mesh");
             assert!(denies(&json!({"RateLimits": {"InstanceLevel": {"RequestsPerSecond": 1}}}), &Json::Null));
             assert!(denies(&Json::Null, &json!({"Config": {"envoy_public_listener_json": "{"}})));
@@ -180,7 +199,7 @@ mod tests {
         let listens = |gateway: &Json, own: &Json| {
             let entry =
                 json!({"TLS": gateway, "Listeners": [{"Name": "a", "Port": 80, "Protocol": "http", "TLS": own}]});
-            rendered(API_GATEWAY, &[(key.clone(), entry)], Kind::Listener) != "[]"
+            rendered(ServiceKind::ApiGateway, &[(key.clone(), entry)], Kind::Listener) != "[]"
         };
         let (none, sds) = (Json::Null, json!({"SDS": {"CertResource": "a"}}));
         assert!(listens(&none, &none));

@@ -1,34 +1,28 @@
 //! Limits on the rate of requests to an instance (`RateLimits` in `service-defaults`).
 
 use model::Json;
-use model::protection::{decode, is_set};
+use model::entry::{InstanceLimits, RouteLimit};
 use serde_json::json;
 
 use crate::envoy::any;
 use crate::paths::{PathRule, traversal};
 use crate::routes;
-use crate::settings::{RateLimits, RouteLimit};
 
 const NAME: &str = "instance_rate_limit";
 const MESSAGE: &str = "envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit";
 
-fn read(settings: &Json) -> Option<RateLimits> {
-    let given = Some(&settings["RateLimits"]["InstanceLevel"]).filter(|given| is_set(given))?;
-    // A stored entry has the types of its schema.
-    decode(given).ok()
-}
-
 /// Returns the filter; `None` without limits.
-pub(crate) fn filter(settings: &Json) -> Option<Json> {
-    let RateLimits { requests_per_second, requests_max_burst, routes: _ } = read(settings)?;
-    Some(json!({"name": NAME, "typed_config": bucket(requests_per_second, requests_max_burst)}))
+pub(crate) fn filter(limits: &InstanceLimits) -> Option<Json> {
+    let InstanceLimits { requests_per_second, requests_max_burst, routes: _ } = limits;
+    limits.is_set().then(|| json!({"name": NAME, "typed_config": bucket(*requests_per_second, *requests_max_burst)}))
 }
 
 /// Returns the routes to a service: those with a limit of their own, then that for all other paths.
-pub(crate) fn routes(settings: &Json, action: &Json) -> Vec<Json> {
-    let limits = read(settings).map(|limits| limits.routes).unwrap_or_default();
+pub(crate) fn routes(limits: &InstanceLimits, action: &Json) -> Vec<Json> {
     let mut all = Vec::new();
-    for RouteLimit { path_exact, path_prefix, path_regex, requests_per_second, requests_max_burst } in limits {
+    for RouteLimit { path_exact, path_prefix, path_regex, requests_per_second, requests_max_burst } in
+        limits.routes.iter().cloned()
+    {
         if requests_per_second <= 0 {
             continue;
         }

@@ -1,16 +1,19 @@
 //! Routes of HTTP requests, from the routers and splitters of a discovery chain.
 
-use model::protection::decode;
+use model::entry::{
+    Cookie, HashField, HashPolicy, HeaderChanges, HeaderMatch, HeaderPermission, HttpMatch, LoadBalancer, QueryMatch,
+    RouteDestination, TrafficChanges,
+};
 use model::{ChainNode, ChainRoute, ChainSplit, DiscoveryChain, ExposedPath, Json};
 use serde_json::json;
 
 use crate::clusters::{self, cluster_of};
-use crate::envoy::{list, text};
+
 use crate::gateway::{self, Traffic};
 use crate::intentions::{header_matcher, method_matcher};
 use crate::paths::{PathRule, traversal};
-use crate::settings::GoDuration;
-use crate::snapshot::{Role, Snapshot, Upstream, setting};
+
+use crate::snapshot::{Role, Snapshot, Upstream};
 
 /// Returns the routes of each HTTP upstream, or of each HTTP listener of a gateway.
 pub(crate) fn routes(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
@@ -64,56 +67,80 @@ pub(crate) fn routes_of(chain: &DiscoveryChain) -> Option<Vec<Json>> {
     let Some(routes) = &start.routes else {
         return Some(vec![json!({"match": {"prefix": "/"}, "route": action(chain, start)?})]);
     };
-    let defined = |it: &ChainRoute| Some(route(&it.definition, action(chain, chain.nodes.get(&it.next_node)?)?));
+    let defined = |ChainRoute { definition, next_node }: &ChainRoute| {
+        let (http, destination) = (definition.http().cloned(), definition.destination.clone());
+        Some(route(
+            &http.unwrap_or_default(),
+            &destination.unwrap_or_default(),
+            action(chain, chain.nodes.get(next_node)?)?,
+        ))
+    };
     Some(routes.iter().filter_map(defined).collect())
 }
 
 /// Returns the clusters of a service with their shares in percent and their changes of headers. Its own routes do not apply.
-pub(crate) fn shares(chain: &DiscoveryChain) -> Vec<(String, f64, Json)> {
+pub(crate) fn shares(chain: &DiscoveryChain) -> Vec<(String, f64, TrafficChanges)> {
     let start = chain.nodes.get(&chain.start_node);
     let default = start.and_then(|node| chain.nodes.get(&node.routes.as_ref()?.last()?.next_node));
     let Some(node) = default.or(start) else { return Vec::new() };
     let share = |split: &ChainSplit| {
         let resolver = chain.nodes.get(&split.next_node)?.resolver.as_ref()?;
-        Some((cluster_of(chain, resolver)?, split.weight, split.definition.clone()))
+        Some((cluster_of(chain, resolver)?, split.weight.0, split.definition.clone()))
     };
     match (&node.splits, &node.resolver) {
         (Some(splits), _) => splits.iter().filter_map(share).collect(),
         (None, Some(resolver)) => {
-            cluster_of(chain, resolver).map(|name| (name, 100.0, Json::Null)).into_iter().collect()
+            cluster_of(chain, resolver).map(|name| (name, 100.0, TrafficChanges::default())).into_iter().collect()
         }
         (None, None) => Vec::new(),
     }
 }
 
 /// Returns a route that answers requests itself.
-pub(crate) fn response(definition: &Json, status: u16, text: &str) -> Json {
+pub(crate) fn response(http: &HttpMatch, status: u16, text: &str) -> Json {
     let response = json!({"status": status, "body": {"inline_string": text}});
-    json!({"match": matcher(&definition["Match"]["HTTP"]), "direct_response": response})
+    json!({"match": matcher(http), "direct_response": response})
 }
 
 /// Returns the route for an action with the conditions and changes of a `service-router` route.
-pub(crate) fn route(definition: &Json, mut action: Json) -> Json {
-    let destination = &definition["Destination"];
-    for (field, name) in
-        [("PrefixRewrite", "prefix_rewrite"), ("RequestTimeout", "timeout"), ("IdleTimeout", "idle_timeout")]
+pub(crate) fn route(http: &HttpMatch, destination: &RouteDestination, mut action: Json) -> Json {
+    let RouteDestination {
+        request_timeout,
+        idle_timeout,
+        prefix_rewrite,
+        request_headers,
+        response_headers,
+        // The action has the target.
+        service: _,
+        service_subset: _,
+        namespace: _,
+        // See `retry_policy`.
+        num_retries: _,
+        retry_on_connect_failure: _,
+        retry_on_status_codes: _,
+        retry_on: _,
+    } = destination;
+    let rewrite = Some(prefix_rewrite.clone()).filter(|it| !it.is_empty());
+    for (name, value) in
+        [("prefix_rewrite", rewrite), ("timeout", request_timeout.given()), ("idle_timeout", idle_timeout.given())]
     {
-        if !matches!(text(destination, field), "" | "0s" | "0ns") {
-            action[name] = destination[field].clone();
+        if let Some(value) = value {
+            action[name] = value.into();
         }
     }
     if let Some(policy) = retry_policy(destination) {
         action["retry_policy"] = policy;
     }
-    let mut found = json!({"match": matcher(&definition["Match"]["HTTP"]), "route": action});
-    add_header_changes(&mut found, destination);
+    let mut found = json!({"match": matcher(http), "route": action});
+    add_header_changes(&mut found, &TrafficChanges::new(request_headers.as_ref(), response_headers.as_ref()));
     found
 }
 
 /// Adds `RequestHeaders` and `ResponseHeaders` to a route, virtual host or cluster.
-pub(crate) fn add_header_changes(target: &mut Json, changes: &Json) {
-    for (field, direction) in [("RequestHeaders", "request"), ("ResponseHeaders", "response")] {
-        let (added, removed) = header_changes(&changes[field]);
+pub(crate) fn add_header_changes(target: &mut Json, changes: &TrafficChanges) {
+    let TrafficChanges { request_headers, response_headers } = changes.clone();
+    for (changes, direction) in [(request_headers, "request"), (response_headers, "response")] {
+        let (added, removed) = header_changes(changes.unwrap_or_default());
         target[format!("{direction}_headers_to_add")] = added;
         target[format!("{direction}_headers_to_remove")] = removed;
     }
@@ -135,43 +162,45 @@ fn action(chain: &DiscoveryChain, node: &ChainNode) -> Option<Json> {
     if let Some(timeout) = timeout.filter(|timeout| !timeout.is_zero()) {
         action["timeout"] = model::format_duration(timeout).into();
     }
-    action["hash_policy"] = hash_policies(&node.load_balancer);
+    action["hash_policy"] = hash_policies(node.load_balancer.as_ref());
     Some(action)
 }
 
 /// Returns the hash policies of a load balancer.
-pub(crate) fn hash_policies(load_balancer: &Json) -> Json {
-    list(load_balancer, "HashPolicies").iter().map(hash_policy).collect()
+pub(crate) fn hash_policies(load_balancer: Option<&LoadBalancer>) -> Json {
+    load_balancer.iter().flat_map(|it| &it.hash_policies).map(hash_policy).collect()
 }
 
 /// Returns a share in hundredths of a percent, the precision of splitters.
 fn weighted_cluster(chain: &DiscoveryChain, split: &ChainSplit) -> Option<Json> {
     let resolver = chain.nodes.get(&split.next_node)?.resolver.as_ref()?;
-    let weight = (split.weight * 100.0).round();
+    let weight = (split.weight.0 * 100.0).round();
     let mut cluster = json!({"name": cluster_of(chain, resolver)?, "weight": weight});
     add_header_changes(&mut cluster, &split.definition);
     Some(cluster)
 }
 
 /// Returns the conditions of a route.
-pub(crate) fn matcher(http: &Json) -> Json {
-    let mut matcher = PathRule::of(http).route_match();
-    if http["CaseInsensitive"] == true {
+pub(crate) fn matcher(http: &HttpMatch) -> Json {
+    let HttpMatch { path_exact, path_prefix, path_regex, case_insensitive, header, query_param, methods } = http;
+    let mut matcher = PathRule::new(path_exact, path_prefix, path_regex).route_match();
+    if *case_insensitive {
         matcher["case_sensitive"] = false.into();
     }
-    let mut headers: Vec<Json> = list(http, "Header").iter().map(header_matcher).collect();
-    let methods: Vec<&str> = list(http, "Methods").iter().filter_map(Json::as_str).collect();
+    let of_header = |HeaderMatch { name, present, exact, prefix, suffix, regex, invert }| {
+        header_matcher(&HeaderPermission { name, present, exact, prefix, suffix, regex, invert, ..Default::default() })
+    };
+    let mut headers: Vec<Json> = header.iter().cloned().map(of_header).collect();
     if !methods.is_empty() {
-        headers.push(method_matcher(&methods));
+        headers.push(method_matcher(methods));
     }
     matcher["headers"] = headers.into();
-    matcher["query_parameters"] = list(http, "QueryParam").iter().map(parameter_matcher).collect();
+    matcher["query_parameters"] = query_param.iter().map(parameter_matcher).collect();
     matcher
 }
 
-fn parameter_matcher(parameter: &Json) -> Json {
-    let name = text(parameter, "Name");
-    match (text(parameter, "Exact"), text(parameter, "Regex")) {
+fn parameter_matcher(QueryMatch { name, present: _, exact, regex }: &QueryMatch) -> Json {
+    match (exact.as_str(), regex.as_str()) {
         ("", "") => json!({"name": name, "present_match": true}),
         ("", pattern) => json!({"name": name, "string_match": {"safe_regex": {"regex": pattern}}}),
         (exact, _) => json!({"name": name, "string_match": {"exact": exact}}),
@@ -179,16 +208,16 @@ fn parameter_matcher(parameter: &Json) -> Json {
 }
 
 /// Returns when a request is repeated; `None` for never.
-fn retry_policy(destination: &Json) -> Option<Json> {
-    let mut reasons: Vec<&str> = list(destination, "RetryOn").iter().filter_map(Json::as_str).collect();
-    if destination["RetryOnConnectFailure"] == true {
+fn retry_policy(destination: &RouteDestination) -> Option<Json> {
+    let mut reasons: Vec<&str> = destination.retry_on.iter().map(String::as_str).collect();
+    if destination.retry_on_connect_failure {
         reasons.push("connect-failure");
     }
-    let codes = list(destination, "RetryOnStatusCodes");
+    let codes = &destination.retry_on_status_codes;
     if !codes.is_empty() {
         reasons.push("retriable-status-codes");
     }
-    let retries = destination["NumRetries"].as_u64().filter(|retries| *retries > 0);
+    let retries = Some(destination.num_retries).filter(|retries| *retries > 0);
     if reasons.is_empty() && retries.is_none() {
         return None;
     }
@@ -199,29 +228,29 @@ fn retry_policy(destination: &Json) -> Option<Json> {
 }
 
 /// Returns the headers to add or set, and those to remove.
-fn header_changes(changes: &Json) -> (Json, Json) {
-    let of = |field: &str, action: &str| -> Vec<Json> {
-        let headers = changes[field].as_object().into_iter().flatten();
+fn header_changes(HeaderChanges { add, set, remove }: HeaderChanges) -> (Json, Json) {
+    let of = |headers: model::TextMap, action: &str| -> Vec<Json> {
+        let headers = headers.into_iter();
         headers.map(|(key, value)| json!({"header": {"key": key, "value": value}, "append_action": action})).collect()
     };
-    let added = [of("Add", "APPEND_IF_EXISTS_OR_ADD"), of("Set", "OVERWRITE_IF_EXISTS_OR_ADD")].concat();
-    (added.into(), list(changes, "Remove").into())
+    let added = [of(add, "APPEND_IF_EXISTS_OR_ADD"), of(set, "OVERWRITE_IF_EXISTS_OR_ADD")].concat();
+    (added.into(), remove.into())
 }
 
 /// Returns the hash policy, which routes related requests to the same instance.
-fn hash_policy(policy: &Json) -> Json {
-    let value = text(policy, "FieldValue");
-    let mut rendered = match text(policy, "Field") {
-        "header" => json!({"header": {"header_name": value}}),
-        "query_parameter" => json!({"query_parameter": {"name": value}}),
-        "cookie" => {
-            let config = &policy["CookieConfig"];
-            let ttl = decode::<GoDuration>(&config["TTL"]).unwrap_or_default().given();
-            let ttl = if config["Session"] == true { Some("0s".to_owned()) } else { ttl };
-            json!({"cookie": {"name": value, "ttl": ttl, "path": setting(config, "Path")}})
+fn hash_policy(policy: &HashPolicy) -> Json {
+    // A policy without a field uses the address.
+    let HashPolicy { field, field_value: value, cookie_config, source_ip: _, terminal } = policy;
+    let mut rendered = match field {
+        Some(HashField::Header) => json!({"header": {"header_name": value}}),
+        Some(HashField::QueryParameter) => json!({"query_parameter": {"name": value}}),
+        Some(HashField::Cookie) => {
+            let Cookie { session, ttl, path } = cookie_config.clone().unwrap_or_default();
+            let ttl = if session { Some("0s".to_owned()) } else { ttl.given() };
+            json!({"cookie": {"name": value, "ttl": ttl, "path": Some(path).filter(|path| !path.is_empty())}})
         }
-        _ => json!({"connection_properties": {"source_ip": true}}),
+        None => json!({"connection_properties": {"source_ip": true}}),
     };
-    rendered["terminal"] = (policy["Terminal"] == true).into();
+    rendered["terminal"] = (*terminal).into();
     rendered
 }

@@ -1,13 +1,23 @@
 //! Certificates as resources of their own, so that their renewal changes no listener and no cluster.
 
-use model::Json;
+use model::{CaRoots, Json};
+use serde::Deserialize;
 use serde_json::json;
 
-use crate::envoy::{LEAF, ROOTS, list, text};
+use crate::envoy::{LEAF, ROOTS};
 use crate::inputs::InputKey;
 use crate::peers::Callers;
 use crate::snapshot::Snapshot;
 use crate::{gateway, terminating_gateway};
+
+/// Certificate of a service with its key.
+#[derive(Deserialize)]
+struct Leaf {
+    #[serde(rename = "CertPEM")]
+    chain: String,
+    #[serde(rename = "PrivateKeyPEM")]
+    key: String,
+}
 
 /// Returns the certificate of the service, the roots that certificates of others are verified with, and the certificates that a
 /// gateway shows to callers outside of the mesh.
@@ -15,19 +25,16 @@ pub(crate) fn secrets(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
     let of_services = terminating_gateway::certificates(snapshot);
     let mut secrets = Vec::new();
     for (name, key) in std::iter::once((LEAF.to_owned(), snapshot.leaf())).chain(of_services) {
-        let leaf = snapshot.inputs.json(&key);
-        if leaf.is_null() {
-            continue;
-        }
+        let Some(Leaf { chain, key }) = snapshot.inputs.read(&key) else { continue };
         let certificate = json!({
-            "certificate_chain": {"inline_string": text(&leaf, "CertPEM")},
-            "private_key": {"inline_string": text(&leaf, "PrivateKeyPEM")},
+            "certificate_chain": {"inline_string": chain},
+            "private_key": {"inline_string": key},
         });
         let secret = json!({"name": name, "tls_certificate": certificate});
         secrets.push((name, secret));
     }
-    let roots = snapshot.inputs.json(&InputKey::Roots);
-    let roots: String = list(&roots, "Roots").iter().map(|root| text(root, "RootCert")).collect();
+    let roots: CaRoots = snapshot.inputs.read(&InputKey::Roots).unwrap_or_default();
+    let roots: String = roots.roots.iter().map(|root| root.root_cert.as_str()).collect();
     if !roots.is_empty() {
         let validation = json!({"trusted_ca": {"inline_string": roots}});
         secrets.push((ROOTS.to_owned(), json!({"name": ROOTS, "validation_context": validation})));
@@ -38,7 +45,7 @@ pub(crate) fn secrets(snapshot: &Snapshot<'_>) -> Vec<(String, Json)> {
         secrets.push((name, secret));
     }
     for (name, key) in gateway::certificates(snapshot) {
-        let secret = gateway::secret(&name, &snapshot.inputs.json(&key));
+        let secret = snapshot.inputs.read(&key).and_then(|entry| gateway::secret(&name, &entry));
         secrets.extend(secret.map(|secret| (name, secret)));
     }
     secrets

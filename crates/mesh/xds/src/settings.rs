@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::protection::{decode, decode_valid, is_set};
-use model::{ChainGateway, Json};
+use model::{Json, MergedProxy, MeshGatewayConfig};
 use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer};
 
@@ -48,7 +48,7 @@ pub(crate) struct UpstreamConfig {
     pub connect_timeout_ms: u64,
     pub limits: Limits,
     pub passive_health_check: Option<PassiveHealthCheck>,
-    pub mesh_gateway: ChainGateway,
+    pub mesh_gateway: MeshGatewayConfig,
     pub balance_outbound_connections: Option<Balance>,
     pub envoy_listener_json: Option<EnvoyJson>,
     pub envoy_cluster_json: Option<EnvoyJson>,
@@ -98,44 +98,6 @@ pub(crate) enum DnsDiscovery {
 pub(crate) struct BindAddress {
     pub address: String,
     pub port: i64,
-}
-
-/// `TransparentProxy` of a proxy.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct TransparentProxy {
-    pub outbound_listener_port: u16,
-    pub dialed_directly: bool,
-}
-
-/// `RateLimits.InstanceLevel` of a service.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct RateLimits {
-    pub requests_per_second: i64,
-    pub requests_max_burst: i64,
-    pub routes: Vec<RouteLimit>,
-}
-
-/// Limit for the requests of some paths, which replaces that of the instance.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct RouteLimit {
-    pub path_exact: String,
-    pub path_prefix: String,
-    pub path_regex: String,
-    pub requests_per_second: i64,
-    pub requests_max_burst: i64,
-}
-
-/// `HTTP.Incoming.RequestNormalization` of the `mesh` entry.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct RequestNormalization {
-    pub insecure_disable_path_normalization: bool,
-    pub merge_slashes: bool,
-    pub path_with_escaped_slashes_action: Option<String>,
-    pub headers_with_underscores_action: Option<String>,
 }
 
 /// A message of Envoy that a user wrote as JSON in a text.
@@ -191,7 +153,7 @@ impl<T: serde::de::DeserializeOwned + Default> Decoded<T> {
     fn new(given: &Json, protecting: &[&str]) -> Self {
         let (config, invalid) = decode_valid(given);
         let protects = |key: &String| {
-            let key = serde_json::json!({ key: true });
+            let key = Json::from_iter([(key.as_str(), true)]);
             protecting.iter().any(|name| is_set(&model::protection::setting(&key, name)))
         };
         let (blocking, ignored): (Vec<String>, _) = invalid.into_iter().partition(protects);
@@ -201,8 +163,8 @@ impl<T: serde::de::DeserializeOwned + Default> Decoded<T> {
 
 impl ProxyConfig {
     /// Reads the `Config` in the settings of a proxy.
-    pub(crate) fn read(settings: &Json) -> Decoded<Self> {
-        Decoded::new(&settings["Config"], &["envoy_public_listener_json", "envoy_local_cluster_json"])
+    pub(crate) fn read(settings: &MergedProxy) -> Decoded<Self> {
+        Decoded::new(&settings.proxy.config, &["envoy_public_listener_json", "envoy_local_cluster_json"])
     }
 
     /// Returns whether the service speaks a protocol with HTTP requests.

@@ -1,17 +1,20 @@
 //! The configuration of one proxy, computed from its registration and inputs. Pure: the same inputs give the same resources.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use connect_ca::Identity;
-pub(crate) use model::protection::setting;
-use model::protection::upstream_config;
-use model::{DiscoveryChain, EntryKind, ExposedPath, Intention, Json, MeshPeer, NodeService, merge_central_config};
-use serde::Deserialize as _;
+pub(crate) use model::entry::is_http;
+use model::entry::{Mesh, ServiceDefaults};
+use model::{
+    CaRoots, ChainResponse, DiscoveryChain, EntryKind, ExposedPath, FreeForm, Intention, Json, MergedProxy, MeshPeer,
+    NodeService, ProxyMode, ServiceKind, merge_central_config, upstream_config,
+};
+use serde::de::IgnoredAny;
 
 use crate::encode::EncodeError;
-use crate::envoy::{list, text};
+
 use crate::inputs::{ChainKey, InputKey, Inputs};
 use crate::intentions::{self, IntentionFilter, Policy};
 use crate::peers::{self, Callers, Imported};
@@ -49,12 +52,12 @@ impl Proxy {
     }
 
     fn role(&self) -> Role {
-        match self.service.kind.as_str() {
-            model::INGRESS_GATEWAY => Role::IngressGateway,
-            model::API_GATEWAY => Role::ApiGateway,
-            model::TERMINATING_GATEWAY => Role::TerminatingGateway,
-            model::MESH_GATEWAY => Role::MeshGateway,
-            _ => Role::Sidecar,
+        match self.service.kind.known() {
+            Some(ServiceKind::IngressGateway) => Role::IngressGateway,
+            Some(ServiceKind::ApiGateway) => Role::ApiGateway,
+            Some(ServiceKind::TerminatingGateway) => Role::TerminatingGateway,
+            Some(ServiceKind::MeshGateway) => Role::MeshGateway,
+            Some(ServiceKind::ConnectProxy) | None => Role::Sidecar,
         }
     }
 }
@@ -110,13 +113,13 @@ pub struct Snapshot<'a> {
     /// Name of the service that the proxy represents.
     pub(crate) service: String,
     /// Settings of the proxy (`Proxy` in a registration), merged with central configuration.
-    pub(crate) settings: Json,
+    pub(crate) settings: MergedProxy,
     /// Their `Config`, its keys with invalid values, and one of them that denies all callers.
     pub(crate) config: ProxyConfig,
     pub(crate) ignored: Vec<String>,
     pub(crate) invalid_protection: Option<String>,
-    /// The `mesh` entry; null if there is none.
-    pub(crate) mesh: Json,
+    /// The `mesh` entry.
+    pub(crate) mesh: Mesh,
     pub(crate) trust_domain: String,
     pub(crate) peers: Vec<MeshPeer>,
     pub(crate) upstreams: Vec<Upstream>,
@@ -225,64 +228,70 @@ impl<'a> Snapshot<'a> {
     /// Reads the inputs. Missing ones are omitted and never make anything reachable.
     #[must_use]
     pub fn new(proxy: &'a Proxy, inputs: &'a Inputs) -> Self {
-        let mut entries = [InputKey::ServiceDefaults, InputKey::ProxyDefaults].map(|key| inputs.json(&key));
-        protections::retain_extensions_of(proxy, &mut entries[1]);
-        let settings = merge_central_config(&proxy.service.proxy, entries[0].as_object(), entries[1].as_object());
-        let mode =
-            [&settings, &entries[0], &entries[1]].into_iter().map(|it| text(it, "Mode")).find(|it| !it.is_empty());
-        let is_transparent = proxy.role() == Role::Sidecar && mode == Some("transparent");
+        let (defaults, mut global) = (inputs.entry(&InputKey::ServiceDefaults), inputs.entry(&InputKey::ProxyDefaults));
+        protections::retain_extensions_of(proxy, &mut global);
+        let settings = merge_central_config(&proxy.service.proxy, &defaults, &global);
+        let is_transparent = proxy.role() == Role::Sidecar && settings.proxy.mode == ProxyMode::Transparent;
         let Decoded { config, ignored, blocked_by } = ProxyConfig::read(&settings);
         let mut snapshot = Self {
             proxy,
             inputs,
             role: proxy.role(),
             service: proxy.identity(),
-            trust_domain: text(&inputs.json(&InputKey::Roots), "TrustDomain").to_lowercase(),
+            trust_domain: inputs.read::<CaRoots>(&InputKey::Roots).unwrap_or_default().trust_domain.to_lowercase(),
             settings,
             config,
             ignored,
             invalid_protection: blocked_by,
-            mesh: inputs.json(&mesh_entry()),
+            mesh: inputs.entry(&mesh_entry()),
             peers: peers::read(inputs, proxy.role()),
             upstreams: Vec::new(),
             dialed: None,
         };
         snapshot.dialed = is_transparent.then(|| transparent::dialed(&snapshot));
-        snapshot.upstreams = snapshot.all_upstreams(&entries[0]);
+        snapshot.upstreams = snapshot.all_upstreams(&defaults);
         snapshot
     }
 
     /// Returns the upstreams of the registration, and the services that the proxy calls without being told.
-    fn all_upstreams(&self, defaults: &Json) -> Vec<Upstream> {
-        let registered = list(&self.settings, "Upstreams").iter();
+    fn all_upstreams(&self, defaults: &ServiceDefaults) -> Vec<Upstream> {
+        let registered = self.settings.proxy.upstreams.iter();
         let mut all: Vec<Upstream> = registered.filter_map(|upstream| self.registered_upstream(upstream)).collect();
         let behind = gateway::destinations(self).into_iter().map(|it| (it.service.clone(), it.service, it.config));
         let dialed = self.dialed.iter().flatten().map(|Dialed { service, .. }| {
             (service.clone(), service.clone(), upstream_config(&self.proxy.service.proxy, defaults, service))
         });
         let authorizing = authorization::upstreams(self).into_iter();
-        let authorizing = authorizing.map(|(id, name, protocol)| (id, name, serde_json::json!({"protocol": protocol})));
+        let authorizing = authorizing.map(|(id, name, protocol)| {
+            let mut config = FreeForm::default();
+            config.set("protocol", protocol);
+            (id, name, config)
+        });
         let mut ids: BTreeSet<String> = all.iter().map(|upstream| upstream.id.clone()).collect();
         for (id, name, config) in behind.chain(dialed).chain(authorizing).filter(|(id, ..)| ids.insert(id.clone())) {
-            all.push(self.read_upstream(id, None, &serde_json::json!({"DestinationName": name, "Config": config})));
+            all.push(self.read_upstream(
+                id,
+                None,
+                &model::Upstream { destination_name: name, config, ..Default::default() },
+            ));
         }
         all
     }
 
     /// Reads an upstream; `None` if it has no listener.
-    fn registered_upstream(&self, upstream: &Json) -> Option<Upstream> {
-        let bind = match (text(upstream, "LocalBindSocketPath"), text(upstream, "LocalBindAddress")) {
+    fn registered_upstream(&self, upstream: &model::Upstream) -> Option<Upstream> {
+        let bind = match (upstream.local_bind_socket_path.as_str(), upstream.local_bind_address.as_str()) {
             ("", host) => {
-                let port = upstream["LocalBindPort"].as_i64().filter(|port| *port != 0)?;
+                let port = Some(upstream.local_bind_port).filter(|port| *port != 0)?;
                 Bind::Port { host: if host.is_empty() { "127.0.0.1" } else { host }.to_owned(), port }
             }
             (path, _) => {
-                let mode = u32::from_str_radix(text(upstream, "LocalBindSocketMode"), 8).ok();
+                let mode = u32::from_str_radix(upstream.local_bind_socket_mode.as_str(), 8).ok();
                 Bind::Socket { path: path.to_owned(), mode }
             }
         };
-        let (name, datacenter) = (text(upstream, "DestinationName"), text(upstream, "Datacenter"));
-        let location = match (text(upstream, "DestinationPeer"), datacenter) {
+        let (name, datacenter) = (upstream.destination_name.as_str(), upstream.datacenter.as_str());
+        let location = match (upstream.destination_peer.as_str(), datacenter) {
             ("", "") => String::new(),
             ("", datacenter) => format!("?dc={datacenter}"),
             (peer, _) => format!("?peer={peer}"),
@@ -291,18 +300,15 @@ impl<'a> Snapshot<'a> {
         Some(self.read_upstream(format!("{kind}{name}{location}"), Some(bind), upstream))
     }
 
-    fn read_upstream(&self, id: String, bind: Option<Bind>, given: &Json) -> Upstream {
-        let Decoded { mut config, ignored, blocked_by } = UpstreamConfig::read(&given["Config"]);
-        let modes = [
-            text(&given["MeshGateway"], "Mode"),
-            &config.mesh_gateway.mode,
-            text(&self.settings["MeshGateway"], "Mode"),
-        ];
+    fn read_upstream(&self, id: String, bind: Option<Bind>, given: &model::Upstream) -> Upstream {
+        let Decoded { mut config, ignored, blocked_by } = UpstreamConfig::read(&given.config);
+        let modes =
+            [given.mesh_gateway.mode.as_str(), &config.mesh_gateway.mode, &self.settings.proxy.mesh_gateway.mode];
         let mode = modes.into_iter().find(|mode| !mode.is_empty()).unwrap_or_default().to_owned();
         config.mesh_gateway.mode = mode;
-        let name = text(given, "DestinationName").to_owned();
-        let datacenter = Some(text(given, "Datacenter")).filter(|it| !it.is_empty()).unwrap_or(&self.proxy.datacenter);
-        let peer = text(given, "DestinationPeer");
+        let name = given.destination_name.clone();
+        let datacenter = Some(given.datacenter.as_str()).filter(|it| !it.is_empty()).unwrap_or(&self.proxy.datacenter);
+        let peer = given.destination_peer.as_str();
         let (input, chain) = if !peer.is_empty() {
             (Imported::input(peer, &name), Some(peers::chain(self, peer, &name, &config)))
         } else if is_query(given) {
@@ -315,11 +321,11 @@ impl<'a> Snapshot<'a> {
                 connect_timeout_ms: config.connect_timeout_ms,
                 mesh_gateway: config.mesh_gateway.mode.clone(),
             });
-            let chain = DiscoveryChain::deserialize(&self.inputs.json(&input)["Chain"]).ok();
+            let chain = self.inputs.read::<ChainResponse>(&input).map(|response| response.chain);
             (input, chain)
         };
         let mut upstream = Upstream { id, bind, config, input, chain, blocked_by, ignored };
-        upstream.blocked_by = upstream.blocked_by.take().or_else(|| self.blocks_upstream(&upstream, &given["Config"]));
+        upstream.blocked_by = upstream.blocked_by.take().or_else(|| self.blocks_upstream(&upstream, &given.config));
         // Without a chain, it gets no resources.
         upstream.chain.take_if(|_| upstream.blocked_by.is_some());
         upstream
@@ -342,8 +348,11 @@ impl<'a> Snapshot<'a> {
 
     /// Returns the names of the services in this datacenter.
     pub(crate) fn service_names(&self) -> Vec<String> {
-        let services = self.inputs.json(&InputKey::ServiceNames);
-        services.as_object().into_iter().flatten().map(|(name, _)| name.clone()).collect()
+        self.inputs
+            .read::<BTreeMap<String, IgnoredAny>>(&InputKey::ServiceNames)
+            .unwrap_or_default()
+            .into_keys()
+            .collect()
     }
 
     /// Returns the server name for TLS, by which gateways choose a service. `subset` is empty for all instances.
@@ -373,15 +382,13 @@ impl<'a> Snapshot<'a> {
 
     /// Returns the paths that can be requested without a certificate.
     pub(crate) fn exposed_paths(&self) -> Vec<ExposedPath> {
-        let paths = self.settings["Expose"]["Paths"].as_array().into_iter().flatten();
-        let paths = paths.filter_map(|path| ExposedPath::deserialize(path).ok());
-        paths.chain(self.proxy.exposed_checks.iter().cloned()).collect()
+        self.settings.proxy.expose.paths.iter().chain(&self.proxy.exposed_checks).cloned().collect()
     }
 
     /// Returns the intentions of a service in an input; `None` if they cannot be read.
     pub(crate) fn intentions(&self, input: &InputKey, service: &str) -> Option<Vec<Intention>> {
-        let matching = self.inputs.json(input);
-        Option::deserialize(matching.get(model::qualified_name(service))?).ok().map(Option::unwrap_or_default)
+        let mut matching: BTreeMap<String, Option<Vec<Intention>>> = self.inputs.read(input)?;
+        matching.remove(&model::qualified_name(service)).map(Option::unwrap_or_default)
     }
 
     /// Returns the policy for callers of a service, and the policy including dry-run intentions if there are any.
@@ -425,7 +432,7 @@ impl<'a> Snapshot<'a> {
 
     /// Returns the access logs for listeners.
     pub(crate) fn access_logs(&self) -> Json {
-        access_log::access_logs(&self.settings["AccessLogs"])
+        access_log::access_logs(&self.settings.proxy.access_logs)
     }
 
     /// Returns all resources of a kind as JSON, with their names.
@@ -490,13 +497,8 @@ impl<'a> Snapshot<'a> {
     }
 }
 
-/// Returns whether a protocol has HTTP requests.
-pub(crate) fn is_http(protocol: &str) -> bool {
-    matches!(protocol, "http" | "http2" | "grpc")
-}
-
-fn is_query(upstream: &Json) -> bool {
-    text(upstream, "DestinationType") == "prepared_query"
+fn is_query(upstream: &model::Upstream) -> bool {
+    upstream.destination_type.as_str() == "prepared_query"
 }
 
 fn mesh_entry() -> InputKey {
@@ -509,10 +511,10 @@ mod tests {
 
     use super::*;
 
-    fn proxy(kind: &str) -> Proxy {
-        let proxy = json!({"DestinationServiceName": "api"});
+    fn proxy(kind: ServiceKind) -> Proxy {
+        let proxy = serde_json::from_value(json!({"DestinationServiceName": "api"})).unwrap();
         Proxy {
-            service: Arc::new(NodeService { kind: kind.to_owned(), proxy, ..NodeService::default() }),
+            service: Arc::new(NodeService { kind: kind.into(), proxy, ..NodeService::default() }),
             datacenter: "dc1".to_owned(),
             dns_domain: "consul".to_owned(),
             allows_by_default: true,
@@ -522,7 +524,7 @@ mod tests {
 
     #[test]
     fn a_terminating_gateway_uses_the_default_protocol_unless_a_service_has_one() {
-        let (proxy, mut inputs) = (proxy(model::TERMINATING_GATEWAY), Inputs::default());
+        let (proxy, mut inputs) = (proxy(model::ServiceKind::TerminatingGateway), Inputs::default());
         let mut filter_after = |key, document: Json| {
             inputs.set(key, Some(document.to_string().into()));
             Snapshot::new(&proxy, &inputs).documents(Kind::Filter).remove(0).0
@@ -531,17 +533,17 @@ mod tests {
         link.service.name = "db".to_owned();
         assert_eq!(filter_after(InputKey::GatewayServices, json!([link])), "intentions-tcp/db");
         assert_eq!(
-            filter_after(InputKey::ProxyDefaults, json!({"Config": {"protocol": "http"}})),
+            filter_after(InputKey::ProxyDefaults, json!({"Kind": "proxy-defaults", "Config": {"protocol": "http"}})),
             "intentions-http/db"
         );
         let own = InputKey::ConfigEntry { kind: model::EntryKind::ServiceDefaults, name: "db".to_owned() };
-        assert_eq!(filter_after(own, json!({"Protocol": "tcp"})), "intentions-tcp/db");
+        assert_eq!(filter_after(own, json!({"Kind": "service-defaults", "Protocol": "tcp"})), "intentions-tcp/db");
     }
 
     #[test]
     fn unreadable_intentions_deny_all_callers() {
         for (document, denied) in [(None, "*"), (Some(r#"{"api": 7}"#), "*"), (Some(r#"{"api": []}"#), "")] {
-            let (proxy, mut inputs) = (proxy(model::CONNECT_PROXY), Inputs::default());
+            let (proxy, mut inputs) = (proxy(model::ServiceKind::ConnectProxy), Inputs::default());
             inputs.set(InputKey::Intentions, document.map(Into::into));
             assert_eq!(
                 Snapshot::new(&proxy, &inputs).own_policies(Callers::Local).0.denied().concat(),

@@ -1,13 +1,15 @@
 //! Terminating gateways: services outside of the mesh, such as databases, which services of the mesh call with mutual TLS. For
 //! each of them, the gateway has the certificate of the service and enforces its intentions.
 
+use model::entry::TerminatingGateway;
 use model::protection::{limit, setting};
-use model::{EntryKind, GatewayLink, Json, PeerMeta, WILDCARD, merge_central_config, same_name};
-use serde::Deserialize as _;
+use model::{
+    EntryKind, GatewayLink, Json, MergedProxy, PeerMeta, ProxySettings, WILDCARD, merge_central_config, same_name,
+};
 use serde_json::json;
 
 use crate::clusters::{self, TargetCluster};
-use crate::envoy::{extension, inbound_tls, list, text};
+use crate::envoy::{extension, inbound_tls};
 use crate::filters::Inbound;
 use crate::gateway::{self, Resolver};
 use crate::inputs::InputKey;
@@ -22,7 +24,7 @@ fn links(snapshot: &Snapshot<'_>) -> Vec<GatewayLink> {
     if snapshot.role != Role::TerminatingGateway {
         return Vec::new();
     }
-    Vec::deserialize(snapshot.inputs.json(&InputKey::GatewayServices)).unwrap_or_default()
+    snapshot.inputs.read(&InputKey::GatewayServices).unwrap_or_default()
 }
 
 fn services<'s>(snapshot: &'s Snapshot<'s>) -> impl Iterator<Item = Outside<'s>> {
@@ -46,13 +48,13 @@ pub(crate) fn inputs(snapshot: &Snapshot<'_>) -> Vec<InputKey> {
 }
 
 /// Returns the settings that sidecars of the services would have.
-pub(crate) fn settings_of_services(snapshot: &Snapshot<'_>) -> Vec<Json> {
+pub(crate) fn settings_of_services(snapshot: &Snapshot<'_>) -> Vec<MergedProxy> {
     services(snapshot).map(|outside| outside.settings).collect()
 }
 
 /// Returns the filter chains: one for each service and subset, and for each peer to which a service is exported.
 pub(crate) fn chains(snapshot: &Snapshot<'_>) -> Vec<Json> {
-    let entry = gateway::entry(snapshot, EntryKind::TerminatingGateway);
+    let entry = gateway::entry(snapshot);
     let of = |it: Outside<'_>| {
         let local = it.resolver.all_subsets().map(|(subset, _)| it.chain(subset, Callers::Local, &entry));
         let of_peers = peers::callers(snapshot, it.service()).into_iter().skip(1);
@@ -66,7 +68,7 @@ pub(crate) fn targets(snapshot: &Snapshot<'_>) -> Vec<TargetCluster> {
     let mut all = Vec::new();
     for outside in services(snapshot) {
         for (name, subset) in outside.resolver.all_subsets() {
-            let rows = snapshot.inputs.json(&outside.instances(&subset.filter));
+            let rows = snapshot.inputs.rows(&outside.instances(&subset.filter));
             let endpoints = clusters::healthy(&rows, false, subset.only_passing);
             let cluster = outside.resolver.cluster(snapshot, outside.server_name(name), endpoints);
             all.push(TargetCluster { protocol: outside.config.protocol.clone(), tls: outside.tls(), ..cluster });
@@ -107,31 +109,34 @@ struct Outside<'s> {
     snapshot: &'s Snapshot<'s>,
     link: GatewayLink,
     /// Settings that a sidecar of the service would have, with the extensions and limits of the gateway.
-    settings: Json,
+    settings: MergedProxy,
     config: ProxyConfig,
     resolver: Resolver,
 }
 
 impl<'s> Outside<'s> {
     fn new(snapshot: &'s Snapshot<'s>, link: GatewayLink) -> Self {
-        let entry = |kind| snapshot.inputs.json(&entry_key(kind, &link.service.name));
-        let (defaults, global) = (entry(EntryKind::ServiceDefaults), snapshot.inputs.json(&InputKey::ProxyDefaults));
-        let own = json!({"EnvoyExtensions": snapshot.settings["EnvoyExtensions"]});
-        let mut settings = merge_central_config(&own, defaults.as_object(), global.as_object());
+        let key = |kind| entry_key(kind, &link.service.name);
+        let (inputs, of_gateway) = (snapshot.inputs, &snapshot.settings.proxy);
+        let (defaults, global) =
+            (inputs.entry(&key(EntryKind::ServiceDefaults)), inputs.entry(&InputKey::ProxyDefaults));
+        let own = ProxySettings { envoy_extensions: of_gateway.envoy_extensions.clone(), ..ProxySettings::default() };
+        let mut settings = merge_central_config(&own, &defaults, &global);
+        let config = &mut settings.proxy.config;
         for name in ["max_inbound_connections", "max_request_headers_kb"] {
-            let limits = [&settings, &snapshot.settings].map(|settings| limit(&settings["Config"], name));
-            settings["Config"][name] = limits.into_iter().flatten().min().into();
+            let smallest = limit(config, name).into_iter().chain(limit(&of_gateway.config, name)).min();
+            config.set(name, smallest);
         }
         for name in ["local_request_timeout_ms", "local_idle_timeout_ms"] {
-            if setting(&settings["Config"], name).is_null() {
-                settings["Config"][name] = setting(&snapshot.settings["Config"], name);
+            if setting(config, name).is_null() {
+                config.set(name, setting(&of_gateway.config, name));
             }
         }
-        if !model::protection::is_set(&settings["RateLimits"]) {
-            settings["RateLimits"] = snapshot.settings["RateLimits"].clone();
+        if !settings.rate_limits.is_set() {
+            settings.rate_limits = snapshot.settings.rate_limits.clone();
         }
         let (config, resolver) =
-            (ProxyConfig::read(&settings).config, Resolver::read(&entry(EntryKind::ServiceResolver)));
+            (ProxyConfig::read(&settings).config, Resolver(inputs.entry(&key(EntryKind::ServiceResolver))));
         Self { snapshot, link, settings, config, resolver }
     }
 
@@ -151,7 +156,9 @@ impl<'s> Outside<'s> {
 
     fn blocked_by(&self) -> Option<String> {
         let all = [&self.settings, &self.snapshot.settings];
-        all.into_iter().find_map(|it| self.snapshot.enforcer(it).blocks_callers(self.config.is_http()))
+        all.into_iter()
+            .find_map(|it| self.snapshot.enforcer(it).blocks_callers(self.config.is_http()))
+            .or_else(|| self.snapshot.inputs.invalid_entry())
     }
 
     fn filter_name(&self, callers: Callers<'_>) -> String {
@@ -170,16 +177,15 @@ impl<'s> Outside<'s> {
     }
 
     /// Returns the part of the listener for connections to a subset. `entry` is that of the gateway.
-    fn chain(&self, subset: &str, callers: Callers<'_>, entry: &Json) -> Json {
+    fn chain(&self, subset: &str, callers: Callers<'_>, entry: &TerminatingGateway) -> Json {
         let Self { snapshot, settings, config, resolver, link: _ } = self;
         let (service, name) = (self.service(), self.server_name(subset));
-        let named = |name: &str| list(entry, "Services").iter().find(|it| same_name(text(it, "Name"), name));
-        let keeps_host =
-            named(service).or_else(|| named(WILDCARD)).is_some_and(|it| it["DisableAutoHostRewrite"] == true);
+        let named = |name: &str| entry.services.iter().find(|it| same_name(it.name.as_str(), name));
+        let keeps_host = named(service).or_else(|| named(WILDCARD)).is_some_and(|it| it.disable_auto_host_rewrite);
         let action = json!({
             "cluster": name,
-            "timeout": resolver.request_timeout.given(),
-            "hash_policy": routes::hash_policies(&resolver.load_balancer),
+            "timeout": resolver.0.request_timeout.given(),
+            "hash_policy": routes::hash_policies(resolver.0.load_balancer.as_ref()),
             // It only applies to instances with a host name.
             "auto_host_rewrite": !keeps_host,
         });

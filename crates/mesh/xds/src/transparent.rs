@@ -4,14 +4,17 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use model::protection::{Destinations, decode};
-use model::{CheckServiceNode, EntryKind, Intention, IntentionSide, Json, VIRTUAL_ADDRESS_TAG, same_name};
-use serde::Deserialize as _;
+use model::entry::{MutualTlsMode, ProxyDefaults, ServiceDefaults};
+use model::{
+    CheckServiceNode, EntryKind, Intention, IntentionRule, IntentionSide, Json, ProxySettings, VIRTUAL_ADDRESS_TAG,
+    same_name,
+};
+
 use serde_json::json;
 
-use crate::envoy::{extension, outbound_tls, text};
+use crate::envoy::{extension, outbound_tls};
 use crate::inputs::InputKey;
-use crate::settings::TransparentProxy;
+
 use crate::snapshot::Snapshot;
 use crate::{clusters, filters, listeners};
 
@@ -51,17 +54,18 @@ fn candidates(snapshot: &Snapshot<'_>) -> Vec<String> {
         let decides = |it: &&Intention| {
             !it.dry_run && it.source_peer.is_empty() && it.covers(IntentionSide::Destination, "default", service)
         };
-        intentions.iter().find(decides).map_or(snapshot.proxy.allows_by_default, |it| it.action != "deny")
+        intentions.iter().find(decides).map_or(snapshot.proxy.allows_by_default, |it| it.rule() != IntentionRule::Deny)
     };
     snapshot.service_names().into_iter().filter(may_call).collect()
 }
 
 /// Returns the services that the proxy recognizes. An address belongs to one of them, and those of the servers come first.
 pub(crate) fn dialed(snapshot: &Snapshot<'_>) -> Vec<Dialed> {
-    let (defaults, global) = (snapshot.inputs.json(&DEFAULTS), snapshot.inputs.json(&InputKey::ProxyDefaults));
+    let defaults = snapshot.inputs.entries::<ServiceDefaults>();
+    let global: ProxyDefaults = snapshot.inputs.entry(&InputKey::ProxyDefaults);
     let with_rows = |service: String| {
-        let rows = snapshot.inputs.json(&InputKey::Addresses { service: service.clone() });
-        let mut rows = Vec::<CheckServiceNode>::deserialize(rows).unwrap_or_default();
+        let mut rows = snapshot.inputs.rows(&InputKey::Addresses { service: service.clone() });
+
         rows.retain(|row| !row.service.is_gateway());
         (service, rows)
     };
@@ -80,9 +84,13 @@ pub(crate) fn dialed(snapshot: &Snapshot<'_>) -> Vec<Dialed> {
         let of_platform = claim(tagged(&rows, PLATFORM_ADDRESS_TAG));
         let (contested, uncontested): (Vec<_>, Vec<_>) = of_platform.into_iter().partition(|it| shared.contains(it));
         virtual_addresses.extend(uncontested);
-        let own = defaults.as_array().into_iter().flatten().find(|entry| same_name(text(entry, "Name"), &service));
+        let own =
+            defaults.iter().find(|(name, _)| same_name(name, &service)).map(|(_, entry)| &entry.transparent_proxy);
         let is_direct = |row: &&CheckServiceNode| {
-            [&row.service.proxy, own.unwrap_or(&Json::Null), &global].into_iter().any(|it| read(it).dialed_directly)
+            [&row.service.proxy.transparent_proxy, &global.transparent_proxy]
+                .into_iter()
+                .chain(own)
+                .any(|it| it.dialed_directly)
         };
         let instances = claim(rows.iter().filter(is_direct).filter_map(|row| Some(row.address(false)?.0)).collect());
         if !virtual_addresses.is_empty() || !instances.is_empty() || !contested.is_empty() {
@@ -104,19 +112,20 @@ fn tagged<'r>(rows: &'r [CheckServiceNode], tag: &str) -> Vec<&'r str> {
     rows.iter().filter_map(|row| Some(row.service.tagged_addresses.get(tag)?.address.as_str())).collect()
 }
 
-fn read(settings: &Json) -> TransparentProxy {
-    decode(&settings["TransparentProxy"]).unwrap_or_default()
-}
-
 /// Returns the port for the outgoing connections of a proxy with these settings (`Proxy` of its registration).
 #[must_use]
-pub fn outbound_port(settings: &Json) -> u16 {
-    Some(read(settings).outbound_listener_port).filter(|port| *port > 0).unwrap_or(OUTBOUND_PORT)
+pub fn outbound_port(settings: &ProxySettings) -> u16 {
+    u16::try_from(settings.transparent_proxy.outbound_listener_port)
+        .ok()
+        .filter(|port| *port > 0)
+        .unwrap_or(OUTBOUND_PORT)
 }
 
 fn may_leave_mesh(snapshot: &Snapshot<'_>) -> bool {
     let enforcer = snapshot.enforcer(&snapshot.settings);
-    Destinations::of(&snapshot.mesh) == Destinations::Any && enforcer.blocks_upstream(&Json::Null, false).is_none()
+    !snapshot.mesh.transparent_proxy.mesh_destinations_only
+        && snapshot.inputs.invalid_entry().is_none()
+        && enforcer.blocks_upstream(&Json::Null, false).is_none()
 }
 
 fn direct_cluster(snapshot: &Snapshot<'_>, service: &str) -> String {
@@ -143,7 +152,7 @@ pub(crate) fn listener(snapshot: &Snapshot<'_>) -> Option<Json> {
         });
         chains.extend(chain(instances, direct));
     }
-    let port = outbound_port(&snapshot.settings).into();
+    let port = outbound_port(&snapshot.settings.proxy).into();
     let mut found = listeners::listener("outbound_listener", "127.0.0.1", port, "OUTBOUND", &chains);
     let outside = || filters::outbound_connections(snapshot, &format!("upstream.{OUTSIDE}"), OUTSIDE);
     found["default_filter_chain"] = json!({"filters": may_leave_mesh(snapshot).then(outside)});
@@ -159,8 +168,10 @@ fn restore_destination(listener: &mut Json) {
 /// Lets callers without a certificate dial the port of the service itself, if its `MutualTLSMode` is `permissive`.
 /// Returns that port.
 pub(crate) fn admit_plain_callers(snapshot: &Snapshot<'_>, listener: &mut Json) -> Option<i64> {
-    let port = snapshot.settings["LocalServicePort"].as_i64().filter(|port| *port > 0 && *port != snapshot.bind_port());
-    let is_permissive = snapshot.dialed.is_some() && snapshot.settings["MutualTLSMode"] == "permissive";
+    let port =
+        Some(snapshot.settings.proxy.local_service_port).filter(|port| *port > 0 && *port != snapshot.bind_port());
+    let is_permissive =
+        snapshot.dialed.is_some() && snapshot.settings.mutual_tls_mode == Some(MutualTlsMode::Permissive);
     let port = port.filter(|_| is_permissive && snapshot.blocks_callers().is_none())?;
     let proxy = filters::tcp_proxy(snapshot, "permissive_public_listener", clusters::local_name(snapshot));
     let filters: Vec<Json> = filters::connection_limit(&snapshot.settings).into_iter().chain([proxy]).collect();

@@ -10,6 +10,7 @@ use backend::query_cache::{Execution, QueryCache};
 use backend::retry::is_refusal;
 use backend::tokens::Tokens;
 use dns::{Context, DnsSettings, Draft, Lookup, Plan, Question, RecordType, Rejected, Target, Transport, answer};
+use model::entry::LocalityPreference;
 use model::{CheckServiceNode, EntryKind, LocalityPolicy, Node, NodeName, NodeService, QueryExecution};
 use server::request::{
     Action, Answer, Body, Cluster, Consistency, ErrorKind, ExecuteQuery, Form, MeshQuery, Query, QuerySource, ReadMeta,
@@ -247,7 +248,9 @@ impl DnsServer {
                 None => self.query_servers("", query).await.map(|(_, answer)| answer),
             };
             if let Answer::Document(Some(entry)) = answer.ok()?
-                && let Some(policy) = LocalityPolicy::read(entry.get(LocalityPolicy::FIELD))
+                && let Some(policy) = entry
+                    .get("PrioritizeByLocality")
+                    .and_then(|it| model::protection::decode::<LocalityPreference>(it).ok()?.mode)
             {
                 return Some(policy);
             }

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 
 use http::StatusCode;
+use lenient::Node;
+use model::AclToken;
 use model::{Json, ReplicationProgress, TemplatedPolicy, Timestamp, Token, parse_nanos};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -11,7 +13,7 @@ use server::acl::{AclQuery, AclWrite, Login};
 use server::request::{Action, Body, Cluster, Query, Response, Write};
 
 use super::authorize::acls_disabled;
-use super::decode::{self, Shape, Struct, decode_strictly, field, object, read_strictly};
+use super::decode::{self, read_strictly};
 use super::extract::{Call, unexpected};
 use super::reply::{Answer, Failure, Reply};
 
@@ -63,98 +65,7 @@ impl AclObject {
             Self::AuthMethod => "Bad request: Missing auth method name",
         }
     }
-
-    fn shape(self) -> &'static Struct {
-        match self {
-            Self::Token => &TOKEN,
-            Self::Policy => &POLICY,
-            Self::Role => &ROLE,
-            Self::BindingRule => &BINDING_RULE,
-            Self::AuthMethod => &AUTH_METHOD,
-        }
-    }
 }
-
-static LINK: Struct = object(&[field("ID", Shape::Text), field("Name", Shape::Text)]);
-static SERVICE: Struct = object(&[field("ServiceName", Shape::Text), field("Datacenters", Shape::TEXTS)]);
-static NODE: Struct = object(&[field("NodeName", Shape::Text), field("Datacenter", Shape::Text)]);
-static VARIABLES: Struct = object(&[field("Name", Shape::Text)]);
-static TEMPLATED: Struct = object(&[
-    // Consul returns it; it follows from the name.
-    field("TemplateID", Shape::Text),
-    field("TemplateName", Shape::Text),
-    field("TemplateVariables", Shape::Struct(&VARIABLES)),
-    field("Datacenters", Shape::TEXTS),
-]);
-const TEMPLATES: Shape = Shape::List(&Shape::Struct(&TEMPLATED));
-static TOKEN: Struct = object(&[
-    field("AccessorID", Shape::Text),
-    field("SecretID", Shape::Text),
-    field("Name", Shape::Any),
-    field("Description", Shape::Text),
-    field("Policies", Shape::List(&Shape::Struct(&LINK))),
-    field("Roles", Shape::List(&Shape::Struct(&LINK))),
-    field("ServiceIdentities", Shape::List(&Shape::Struct(&SERVICE))),
-    field("NodeIdentities", Shape::List(&Shape::Struct(&NODE))),
-    field("TemplatedPolicies", TEMPLATES),
-    field("Local", Shape::Bool),
-    field("AuthMethod", Shape::Text),
-    field("ExpirationTime", Shape::Any),
-    field("ExpirationTTL", Shape::Any),
-    field("CreateTime", Shape::Any),
-    field("Hash", Shape::Any),
-    field("Rules", Shape::Any),
-    // Responses have them, and clients send them back.
-    field("ID", Shape::Text),
-    field("Legacy", Shape::Bool),
-    field("CreateIndex", Shape::Any),
-    field("ModifyIndex", Shape::Any),
-]);
-static POLICY: Struct = object(&[
-    field("ID", Shape::Text),
-    field("Name", Shape::Text),
-    field("Description", Shape::Text),
-    field("Rules", Shape::Text),
-    field("Datacenters", Shape::TEXTS),
-    field("Hash", Shape::Any),
-    field("CreateIndex", Shape::Any),
-    field("ModifyIndex", Shape::Any),
-]);
-static ROLE: Struct = object(&[
-    field("ID", Shape::Text),
-    field("Name", Shape::Text),
-    field("Description", Shape::Text),
-    field("Policies", Shape::List(&Shape::Struct(&LINK))),
-    field("ServiceIdentities", Shape::List(&Shape::Struct(&SERVICE))),
-    field("NodeIdentities", Shape::List(&Shape::Struct(&NODE))),
-    field("TemplatedPolicies", TEMPLATES),
-    field("Hash", Shape::Any),
-    field("CreateIndex", Shape::Any),
-    field("ModifyIndex", Shape::Any),
-]);
-static BINDING_RULE: Struct = object(&[
-    field("ID", Shape::Text),
-    field("Description", Shape::Text),
-    field("AuthMethod", Shape::Text),
-    field("Selector", Shape::Text),
-    field("BindType", Shape::Text),
-    field("BindName", Shape::Text),
-    field("BindVars", Shape::Struct(&VARIABLES)),
-    field("CreateIndex", Shape::Any),
-    field("ModifyIndex", Shape::Any),
-]);
-static AUTH_METHOD: Struct = object(&[
-    field("Name", Shape::Text),
-    field("Type", Shape::Text),
-    field("DisplayName", Shape::Text),
-    field("Description", Shape::Text),
-    field("MaxTokenTTL", Shape::Text),
-    field("TokenLocality", Shape::Text),
-    field("TokenNameFormat", Shape::Text),
-    field("Config", Shape::Any),
-    field("CreateIndex", Shape::Any),
-    field("ModifyIndex", Shape::Any),
-]);
 
 /// Body of a legacy token.
 #[derive(Default, Deserialize)]
@@ -247,7 +158,9 @@ pub async fn template(call: &Call<'_>) -> Answer {
 pub async fn preview_template(call: &mut Call<'_>) -> Answer {
     let variables = match call.take_body().await?.as_ref() {
         [] => None,
-        body => Some(parse(AclObject::Policy, read_body(body, &VARIABLES, "templated policy")?)?),
+        body => Some(read_strictly(body).map_err(|error| {
+            Failure::bad_request(format!("Bad request: templated policy decoding failed: {error}"))
+        })?),
     };
     let (template_name, datacenters) = (suffix(call), Vec::new());
     let policy = TemplatedPolicy { template_name, template_variables: variables, datacenters };
@@ -485,91 +398,99 @@ pub async fn delete(call: &Call<'_>, object: AclObject) -> Answer {
 
 async fn clone(call: &mut Call<'_>, accessor: &str) -> Answer {
     let body = call.take_body().await?;
-    let given = if body.is_empty() { Json::Null } else { read_body(&body, &TOKEN, "Token")? };
-    let description = text_of(&given, "Description");
+    let description = if body.is_empty() { String::new() } else { read_token(&body, false)?.0.description };
     write(call, AclWrite::CloneToken { accessor: accessor.to_owned(), description }).await
-}
-
-fn read_body(body: &[u8], shape: &'static Struct, what: &str) -> Result<Json, Failure> {
-    decode_strictly(body, shape)
-        .map_err(|error| Failure::bad_request(format!("Bad request: {what} decoding failed: {error}")))
-}
-
-fn text_of(given: &Json, key: &str) -> String {
-    given[key].as_str().unwrap_or_default().to_owned()
 }
 
 /// Fields set by the servers.
 const DECIDED: [&str; 4] = ["CreateTime", "Hash", "CreateIndex", "ModifyIndex"];
 
-async fn put(call: &mut Call<'_>, object: AclObject, id: Option<String>) -> Answer {
-    let body = call.take_body().await?;
-    let mut given = read_body(&body, object.shape(), object.in_bodies())?;
-    let id_key = match object {
-        AclObject::Token => "AccessorID",
-        AclObject::Policy | AclObject::Role | AclObject::BindingRule => "ID",
-        AclObject::AuthMethod => "Name",
-    };
-    let own = text_of(&given, id_key);
-    let ttl = match &given["ExpirationTTL"] {
-        Json::String(text) => parse_nanos(text).map_err(|error| decoding_failed(object, &error.to_string()))?,
+/// Decodes an object without the fields that the servers set.
+fn read_object<T: DeserializeOwned>(body: &[u8], object: AclObject) -> Result<T, Failure> {
+    let read = Node::parse(body).and_then(|mut given| {
+        decode::discard(&mut given, &DECIDED);
+        decode::rest_strictly(&given)
+    });
+    read.map_err(|error| decoding_failed(object, &error.to_string()))
+}
+
+/// Decodes a token and its lifetime in nanoseconds.
+fn read_token(body: &[u8], is_new: bool) -> Result<(AclToken, i64), Failure> {
+    let wrong = |reason: &str| decoding_failed(AclObject::Token, reason);
+    let read = Node::parse(body).and_then(|mut given| {
+        decode::discard(&mut given, &DECIDED);
+        decode::discard(&mut given, &["ID", "Legacy"]);
+        let [ttl, rules, name] = ["ExpirationTTL", "Rules", "Name"].map(|name| decode::take::<Json>(&mut given, name));
+        Ok((decode::rest_strictly::<AclToken>(&given)?, ttl?, rules?, name?))
+    });
+    let (mut token, ttl, rules, name) = read.map_err(|error| wrong(&error.to_string()))?;
+    let ttl = match ttl {
+        Json::String(text) => parse_nanos(&text).map_err(|error| wrong(&error.to_string()))?,
         Json::Null => 0,
         // A token whose lifetime is lost would never expire.
-        other => {
-            other.as_i64().ok_or_else(|| decoding_failed(object, "ExpirationTTL must be a duration such as 1h"))?
-        }
+        other => other.as_i64().ok_or_else(|| wrong("ExpirationTTL must be a duration such as 1h"))?,
     };
-    if object == AclObject::Token && id.is_none() && model::protection::is_set(&given["Rules"]) {
-        return Err(decoding_failed(object, "Rules cannot be specified for a token; put them in a policy"));
+    if is_new && model::protection::is_set(&rules) {
+        return Err(wrong("Rules cannot be specified for a token; put them in a policy"));
     }
-    if let Json::String(text) = &given["MaxTokenTTL"] {
-        parse_nanos(text).map_err(|error| decoding_failed(object, &error.to_string()))?;
-    }
-    if let Some(fields) = given.as_object_mut() {
-        DECIDED.iter().chain(&["ExpirationTTL"]).for_each(|key| drop(fields.remove(*key)));
-        if object == AclObject::Token {
-            fields.retain(|name, _| !["Rules", "ID", "Legacy"].contains(&name.as_str()));
-            // Old clients may send any type here.
-            if !fields.get("Name").is_some_and(Json::is_string) {
-                fields.remove("Name");
-            }
-        }
-        if let Some(id) = &id {
-            if !own.is_empty() && own != *id {
-                let what = match object {
-                    AclObject::Token => "Token Accessor ID".to_owned(),
-                    AclObject::AuthMethod => "AuthMethod Name".to_owned(),
-                    AclObject::Policy | AclObject::Role | AclObject::BindingRule => {
-                        format!("{} ID", object.in_bodies())
-                    }
-                };
-                return Err(Failure::bad_request(format!("Bad request: {what} in URL and payload do not match")));
-            }
-            fields.insert(id_key.to_owned(), Json::String(id.clone()));
-        } else if !own.is_empty() && object == AclObject::Policy {
+    // Old clients may send any type here.
+    name.as_str().unwrap_or_default().clone_into(&mut token.name);
+    Ok((token, ttl))
+}
+
+/// Gives an object the ID in the path, which the one in the body must not contradict.
+fn identify(object: AclObject, own: &mut String, in_path: Option<String>) -> Result<(), Failure> {
+    let is_given = !own.is_empty() && in_path.as_ref() != Some(own);
+    let what = match (object, in_path.is_some()) {
+        _ if !is_given => None,
+        (AclObject::Token | AclObject::AuthMethod, false) => None,
+        (AclObject::Policy, false) => {
             return Err(Failure::bad_request("Bad request: Cannot specify the ID when creating a new policy"));
-        } else if !own.is_empty() && matches!(object, AclObject::Role | AclObject::BindingRule) {
-            let what = object.in_bodies();
-            return Err(Failure::bad_request(format!("Bad request: {what} ID in URL and payload do not match")));
         }
-    }
-    let change = match object {
-        AclObject::Token if id.is_some() => AclWrite::UpdateToken { token: parse(object, given)?, ttl },
-        AclObject::Token => AclWrite::CreateToken { token: parse(object, given)?, ttl },
-        AclObject::Policy => AclWrite::Policy(parse(object, given)?),
-        AclObject::Role => AclWrite::Role(parse(object, given)?),
-        AclObject::BindingRule => AclWrite::BindingRule(parse(object, given)?),
-        AclObject::AuthMethod => AclWrite::AuthMethod(parse(object, given)?),
+        (AclObject::Token, true) => Some("Token Accessor ID".to_owned()),
+        (AclObject::AuthMethod, true) => Some("AuthMethod Name".to_owned()),
+        (AclObject::Policy | AclObject::Role | AclObject::BindingRule, _) => Some(format!("{} ID", object.in_bodies())),
     };
+    if let Some(what) = what {
+        return Err(Failure::bad_request(format!("Bad request: {what} in URL and payload do not match")));
+    }
+    if let Some(id) = in_path {
+        *own = id;
+    }
+    Ok(())
+}
+
+async fn put(call: &mut Call<'_>, object: AclObject, id: Option<String>) -> Answer {
+    let body = call.take_body().await?;
+    let mut change = match object {
+        AclObject::Token => match read_token(&body, id.is_none())? {
+            (token, ttl) if id.is_some() => AclWrite::UpdateToken { token, ttl },
+            (token, ttl) => AclWrite::CreateToken { token, ttl },
+        },
+        AclObject::Policy => AclWrite::Policy(read_object(&body, object)?),
+        AclObject::Role => AclWrite::Role(read_object(&body, object)?),
+        AclObject::BindingRule => AclWrite::BindingRule(read_object(&body, object)?),
+        AclObject::AuthMethod => AclWrite::AuthMethod(read_object(&body, object)?),
+    };
+    let own = match &mut change {
+        AclWrite::UpdateToken { token, .. } | AclWrite::CreateToken { token, .. } => &mut token.accessor_id,
+        AclWrite::Policy(policy) => &mut policy.id,
+        AclWrite::Role(role) => &mut role.id,
+        AclWrite::BindingRule(rule) => &mut rule.id,
+        AclWrite::AuthMethod(method) => {
+            if !method.max_token_ttl.is_empty() {
+                parse_nanos(&method.max_token_ttl).map_err(|error| decoding_failed(object, &error.to_string()))?;
+            }
+            &mut method.name
+        }
+        _ => return Err(Failure::internal("the change is not about an object")),
+    };
+    identify(object, own, id)?;
     write(call, change).await
 }
 
 fn decoding_failed(object: AclObject, reason: &str) -> Failure {
     Failure::bad_request(format!("Bad request: {} decoding failed: {reason}", object.in_bodies()))
-}
-
-fn parse<T: DeserializeOwned>(object: AclObject, given: Json) -> Result<T, Failure> {
-    serde_json::from_value(given).map_err(|error| decoding_failed(object, &error.to_string()))
 }
 
 /// `PUT /v1/acl/create` of the legacy ACL system.

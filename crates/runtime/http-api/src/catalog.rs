@@ -1,10 +1,9 @@
 //! `/v1/catalog`.
 
-use model::{Deregistration, NodeName, Registration, ServiceName};
+use model::{Deregistration, HealthCheck, NodeName, NodeService, Registration, ServiceName};
 use serde::Serialize;
 use server::request::{Answer as Rows, Body, Cluster, Form, MeshQuery, Query, Response, Write};
 
-use super::catalog_schemas::{DEREGISTRATION, REGISTRATION};
 use super::extract::{Call, unexpected};
 use super::reply::{Answer, Failure, Reply};
 use super::wan_addresses::translated;
@@ -12,7 +11,9 @@ use super::wan_addresses::translated;
 /// Registers a node with an optional service and checks.
 pub async fn register(call: &mut Call<'_>) -> Answer {
     call.refuse_namespace()?;
-    let registration: Registration = call.take_json(&REGISTRATION).await?;
+    let mut registration: Registration = call.json().await?;
+    registration.service.iter_mut().for_each(NodeService::accept_from_client);
+    registration.check.iter_mut().chain(&mut registration.checks).for_each(HealthCheck::accept_from_client);
     let datacenter = registration.datacenter.clone();
     Ok(Reply::boolean(call.write_in(&datacenter, registration.into()).await?))
 }
@@ -20,7 +21,7 @@ pub async fn register(call: &mut Call<'_>) -> Answer {
 /// Deregisters a check, a service or a node.
 pub async fn deregister(call: &mut Call<'_>) -> Answer {
     call.refuse_namespace()?;
-    let deregistration: Deregistration = call.take_json(&DEREGISTRATION).await?;
+    let deregistration: Deregistration = call.json().await?;
     let datacenter = deregistration.datacenter.clone();
     Ok(Reply::boolean(call.write_in(&datacenter, Write::Deregister(deregistration)).await?))
 }
@@ -89,7 +90,7 @@ pub async fn node_services(call: &mut Call<'_>) -> Answer {
     #[serde(rename_all = "PascalCase")]
     struct List<'a> {
         node: Option<&'a model::Node>,
-        services: Option<Vec<&'a model::NodeService>>,
+        services: Option<Vec<&'a NodeService>>,
     }
     call.refuse_namespace()?;
     let mut options = call.read_options()?;

@@ -1,127 +1,39 @@
 //! Decoding of JSON requests with the `lenient` crate.
 //!
-//! [`read`] decodes a body into a type, and is the way to add a body. Objects that have fields which callers must not
-//! set, or free-form JSON, are described with a [`Struct`] and use [`decode`].
+//! [`read`] decodes a body into a type, and is the way to add a body.
 //!
-//! Newer clients may send fields that this server does not know, so both ignore them and log them once. Objects that
-//! control access use [`read_strictly`] or [`decode_strictly`], because a lost field could grant more than was meant.
+//! Newer clients may send fields that this server does not know, so it ignores them and logs them once. Objects that
+//! control access use [`read_strictly`] , because a lost field could grant more than was meant.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 pub use lenient::Error as DecodeError;
-use lenient::{Decoder, Node, OnIgnored};
-use model::parse_nanos;
+use lenient::{Decoder, Node};
+
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
 
 use super::limits::{UNKNOWN_FIELD_BYTES_MAX, UNKNOWN_FIELDS_MAX};
 
 /// Fields that every object may have, with the default name as their value.
 const TENANCY_FIELDS: [&str; 2] = ["Namespace", "Partition"];
 
-/// Schema of an object.
-#[derive(Debug)]
-pub struct Struct {
-    /// Fields of the object.
-    pub fields: &'static [Field],
-    /// Function that completes the decoded object with defaults and derived fields.
-    pub finish: Option<fn(&mut Map<String, Value>)>,
-}
+/// Fields that Consul's clients send in some bodies, and that Consul does not use there either.
+const UNUSED_FIELDS: [&str; 10] = [
+    "Address",
+    "ClusterID",
+    "ContentHash",
+    "CreateIndex",
+    "Datacenter",
+    "ModifyIndex",
+    "ServiceID",
+    "Token",
+    "Interval",
+    "Timeout",
+];
 
-/// Field of an object.
-#[derive(Debug)]
-pub struct Field {
-    /// Canonical name.
-    pub name: &'static str,
-    /// Other names, which differ in more than letter case and underscores.
-    pub aliases: &'static [&'static str],
-    /// Type of the value.
-    pub shape: Shape,
-}
-
-/// Type of a field. `null` is always accepted and means that the field is absent.
-#[derive(Clone, Copy, Debug)]
-pub enum Shape {
-    /// String.
-    Text,
-    /// Signed integer.
-    Int,
-    /// Unsigned integer.
-    Uint,
-    /// Boolean.
-    Bool,
-    /// Duration: text such as `10s`, or a number of nanoseconds. Decoded to a number of nanoseconds; values of other
-    /// types are zero, as in Consul.
-    Duration,
-    /// List.
-    List(&'static Shape),
-    /// Object with arbitrary names.
-    Map(&'static Shape),
-    /// Object with a schema.
-    Struct(&'static Struct),
-    /// Any value.
-    Any,
-}
-
-impl Shape {
-    /// List of strings.
-    pub const TEXTS: Self = Self::List(&Self::Text);
-    /// Map of strings.
-    pub const TEXT_MAP: Self = Self::Map(&Self::Text);
-
-    fn read(self, input: Decoder<'_>) -> Result<Value, DecodeError> {
-        Ok(match self {
-            Self::Text => input.decode::<String>()?.into(),
-            Self::Int => input.decode::<i64>()?.into(),
-            Self::Uint => input.decode::<u64>()?.into(),
-            Self::Bool => input.decode::<bool>()?.into(),
-            Self::Duration => nanos(input.node()).map_err(|error| input.error(error))?.into(),
-            Self::List(shape) => input.items()?.map(|item| shape.read(item)).collect::<Result<_, _>>()?,
-            Self::Map(shape) => {
-                input.entries()?.map(|it| Ok((it.name(), shape.read(it)?))).collect::<Result<_, DecodeError>>()?
-            }
-            Self::Struct(shape) => shape.read(input)?,
-            Self::Any => input.decode()?,
-        })
-    }
-}
-
-impl Struct {
-    fn read(&self, input: Decoder<'_>) -> Result<Value, DecodeError> {
-        let names = self
-            .fields
-            .iter()
-            .enumerate()
-            .flat_map(|(at, field)| std::iter::once(&field.name).chain(field.aliases).map(move |name| (*name, at)));
-        let mut object = Map::new();
-        for (at, value) in input.fields(&names)? {
-            object.insert(self.fields[at].name.to_owned(), self.fields[at].shape.read(value)?);
-        }
-        if let Some(finish) = self.finish {
-            finish(&mut object);
-        }
-        Ok(Value::Object(object))
-    }
-}
-
-/// Creates the schema of an object that needs no completion.
-#[must_use]
-pub const fn object(fields: &'static [Field]) -> Struct {
-    Struct { fields, finish: None }
-}
-
-/// Creates a field without aliases.
-#[must_use]
-pub const fn field(name: &'static str, shape: Shape) -> Field {
-    Field { name, aliases: &[], shape }
-}
-
-/// Creates a field with aliases.
-#[must_use]
-pub const fn alias(name: &'static str, aliases: &'static [&'static str], shape: Shape) -> Field {
-    Field { name, aliases, shape }
-}
+/// Other names of the fields of a check.
+const CHECK_ALIASES: [(&str, &str); 2] = [("ID", "CheckID"), ("Args", "ScriptArgs")];
 
 /// Decodes a body into a type.
 pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
@@ -133,32 +45,33 @@ pub fn read_strictly<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError>
     lenient::decode(&Node::parse(body)?, &refuse)
 }
 
-/// Decodes a body with a schema.
-pub fn decode<T: DeserializeOwned>(body: &[u8], shape: &'static Struct) -> Result<T, DecodeError> {
-    decode_shape(body, &Shape::Struct(shape))
+/// Decodes a definition of a service or check.
+pub fn read_definition<T: DeserializeOwned>(body: &Node<'_>) -> Result<T, DecodeError> {
+    Decoder::new(body, &warn_once).with_aliases(&CHECK_ALIASES).decode()
 }
 
-/// Decodes a body with a schema. Unknown fields are errors.
-pub fn decode_strictly<T: DeserializeOwned>(body: &[u8], shape: &'static Struct) -> Result<T, DecodeError> {
-    with_schema(body, Shape::Struct(shape), &refuse)
+/// Decodes what is left of a body after [`take`]. Unknown fields are errors.
+pub fn rest_strictly<T: DeserializeOwned>(body: &Node<'_>) -> Result<T, DecodeError> {
+    lenient::decode(body, &refuse)
 }
 
-/// Decodes a body that does not have to be an object.
-pub fn decode_shape<T: DeserializeOwned>(body: &[u8], shape: &Shape) -> Result<T, DecodeError> {
-    with_schema(body, *shape, &warn_once)
+/// Removes a field that the type of a body does not have, and decodes it. Two spellings of it are an error.
+pub fn take<T: DeserializeOwned + Default>(body: &mut Node<'_>, name: &str) -> Result<T, DecodeError> {
+    let Node::Map(pairs) = body else { return Ok(T::default()) };
+    let taken = pairs.extract_if(.., |(key, _)| lenient::same_name(key, name));
+    let taken = Node::Map(taken.filter(|(_, value)| *value != Node::Null).collect());
+    let taken = Decoder::new(&taken, &refuse);
+    match taken.entries()?.collect::<Vec<_>>()[..] {
+        [] => Ok(T::default()),
+        [field] => field.decode(),
+        [field, ..] => Err(DecodeError::Ignored(field.path())),
+    }
 }
 
-fn with_schema<T: DeserializeOwned>(body: &[u8], shape: Shape, on_ignored: &OnIgnored<'_>) -> Result<T, DecodeError> {
-    let value = shape.read(Decoder::new(&Node::parse(body)?, on_ignored))?;
-    serde_json::from_value(value).map_err(serde::de::Error::custom)
-}
-
-/// Returns a duration in nanoseconds; fractions are truncated.
-pub fn nanos(node: &Node<'_>) -> Result<i64, model::InvalidDuration> {
-    match node {
-        Node::Text(text) => parse_nanos(text),
-        Node::Number(number) => Ok(number.as_i64().or_else(|| number.as_f64().map(|it| it as i64)).unwrap_or(0)),
-        Node::Null | Node::Bool(_) | Node::List(_) | Node::Map(_) => Ok(0),
+/// Removes fields that only the servers set.
+pub fn discard(body: &mut Node<'_>, names: &[&str]) {
+    if let Node::Map(pairs) = body {
+        pairs.retain(|(key, _)| !names.iter().any(|name| lenient::same_name(key, name)));
     }
 }
 
@@ -182,13 +95,14 @@ pub fn is_default_tenancy(name: &str) -> bool {
 }
 
 fn refuse(field: &Decoder<'_>) -> Result<(), DecodeError> {
-    if is_tenancy(field)? { Ok(()) } else { lenient::refuse(field) }
+    // The name of a template identifies it.
+    if is_tenancy(field)? || lenient::same_name(field.name(), "TemplateID") { Ok(()) } else { lenient::refuse(field) }
 }
 
 /// Logs an ignored field when it is first seen. Stops at [`UNKNOWN_FIELDS_MAX`] names, which limits the memory use.
 fn warn_once(field: &Decoder<'_>) -> Result<(), DecodeError> {
     static SEEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    if is_tenancy(field)? || field.name().len() > UNKNOWN_FIELD_BYTES_MAX {
+    if is_tenancy(field)? || UNUSED_FIELDS.contains(&field.name()) || field.name().len() > UNKNOWN_FIELD_BYTES_MAX {
         return Ok(());
     }
     let mut seen = SEEN.lock().unwrap_or_else(PoisonError::into_inner);

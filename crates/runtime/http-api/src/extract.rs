@@ -21,7 +21,7 @@ use server::request::{
 use super::HttpState;
 use super::accept::preferred;
 use super::budgets::{Allowance, require_authentication};
-use super::decode::{DecodeError, Struct, decode, is_default_tenancy};
+use super::decode::{DecodeError, is_default_tenancy};
 use super::limits::{BODY_BYTES_MAX, BODY_PAUSE_MAX};
 use super::query::Query;
 use super::reply::{Answer, Failure, Reply};
@@ -272,12 +272,6 @@ impl Call<'_> {
             return reply.with_header(HeaderName::from_static("x-cache"), HeaderValue::from_static("MISS"));
         }
         reply
-    }
-
-    /// Decodes the JSON body with a schema.
-    pub async fn take_json<T: serde::de::DeserializeOwned>(&mut self, shape: &'static Struct) -> Result<T, Failure> {
-        let body = self.take_body().await?;
-        Ok(decode(&body, shape)?)
     }
 
     /// Decodes the JSON body into a type.

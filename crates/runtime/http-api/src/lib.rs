@@ -14,7 +14,7 @@ mod autopilot;
 mod budgets;
 mod cached;
 mod catalog;
-mod catalog_schemas;
+
 pub mod control;
 mod coordinate;
 pub mod decode;
@@ -32,6 +32,7 @@ pub mod limits;
 mod listener;
 mod mesh;
 mod metrics_proxy;
+mod openapi;
 mod operator;
 pub mod path;
 mod peering;
@@ -51,7 +52,7 @@ mod standalone;
 mod status;
 mod stream;
 mod txn;
-mod txn_schemas;
+mod txn_body;
 mod ui;
 mod wan_addresses;
 

@@ -13,8 +13,8 @@ use super::authorize::Access;
 use super::extract::Call;
 use super::reply::Answer;
 use super::{
-    acl, agent, autopilot, catalog, coordinate, event, health, internal, keyring, kv, mesh, metrics_proxy, operator,
-    peering, prepared_query, profile, session, snapshot, status, txn,
+    acl, agent, autopilot, catalog, coordinate, event, health, internal, keyring, kv, mesh, metrics_proxy, openapi,
+    operator, peering, prepared_query, profile, session, snapshot, status, txn,
 };
 
 /// Handler of a request.
@@ -136,6 +136,9 @@ pub static FAMILIES: &[(&str, &[Route])] = routes! {
     }
     "peerings" => {
         "/v1/peerings" => { GET PeeringEnabled => peering::list }
+    }
+    "openapi.json" => {
+        "/v1/openapi.json" => { GET Nothing => openapi::description }
     }
     "txn" => {
         "/v1/txn" => { PUT Servers => txn::put }

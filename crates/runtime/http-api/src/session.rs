@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use server::request::{Body, Cluster, Query, Response, Write};
 use uuid::Uuid;
 
-use super::decode::{nanos, read as read_body};
+use super::decode::read as read_body;
 use super::extract::{Call, unexpected};
 use super::reply::{Answer, Failure, Reply};
 
@@ -99,8 +99,9 @@ fn is_null(body: &[u8], name: &str) -> bool {
     }
 }
 
-fn lock_delay(given: &Json) -> Result<i64, model::InvalidDuration> {
-    let delay = if given.is_null() { LOCK_DELAY } else { nanos(&given.into())? };
+fn lock_delay(given: &Json) -> Result<i64, lenient::Error> {
+    let delay =
+        if given.is_null() { LOCK_DELAY } else { lenient::decode::<model::Nanos>(&given.into(), &lenient::ignore)?.0 };
     Ok(if delay < LOCK_DELAY_SECONDS_BELOW { delay.wrapping_mul(1_000_000_000) } else { delay })
 }
 

@@ -9,10 +9,9 @@ use server::request::{
     Action, Answer as Rows, Body, Form, KvChange, KvVerb, Query, ReadMeta, ReadOptions, Response, Write,
 };
 
-use super::decode::decode_shape;
 use super::extract::{Call, unexpected};
 use super::reply::{Answer, Failure, Reply};
-use super::txn_schemas::{CheckOperation, KvOperation, NodeOperation, OPERATIONS, Operation, ServiceOperation};
+use super::txn_body::{CheckOperation, KvOperation, NodeOperation, Operation, ServiceOperation};
 
 /// `PUT`: runs a transaction. A read-only transaction is a read with the requested consistency mode.
 pub async fn put(call: &mut Call<'_>) -> Answer {
@@ -49,7 +48,7 @@ async fn read_operations(call: &mut Call<'_>) -> Result<Vec<TxnOp>, Failure> {
             )
         })
         .await?;
-    let parsed = decode_shape::<Vec<Operation>>(&body, &OPERATIONS);
+    let parsed = super::decode::read::<Vec<Operation>>(&body);
     let operations = parsed.map_err(|error| bad_body(&error))?;
     if operations.len() > limits.txn_operations_max {
         return Err(Failure::new(
@@ -109,7 +108,7 @@ fn convert_kv(operation: KvOperation, value_max: usize) -> Result<TxnOp, Failure
 }
 
 fn convert_node(operation: NodeOperation) -> TxnOp {
-    let node = operation.node;
+    let node = model::Node { peer_name: String::new(), ..operation.node };
     match object_verb(&operation.verb) {
         Some(verb) => TxnOp::Node { verb, node },
         None if operation.verb == "get" => TxnOp::Read(TxnRead::Node { id: node.id, node: node.node }),
@@ -118,7 +117,8 @@ fn convert_node(operation: NodeOperation) -> TxnOp {
 }
 
 fn convert_service(operation: ServiceOperation) -> TxnOp {
-    let ServiceOperation { verb, node, service } = operation;
+    let ServiceOperation { verb, node, mut service } = operation;
+    service.accept_from_client();
     match object_verb(&verb) {
         Some(verb) => TxnOp::Service { verb, node, service },
         None if verb == "get" => TxnOp::Read(TxnRead::Service { node, id: service.id }),
@@ -127,7 +127,8 @@ fn convert_service(operation: ServiceOperation) -> TxnOp {
 }
 
 fn convert_check(operation: CheckOperation) -> TxnOp {
-    let check = operation.check;
+    let mut check = operation.check;
+    check.accept_from_client();
     match object_verb(&operation.verb) {
         Some(verb) => TxnOp::Check { verb, check },
         None if operation.verb == "get" => TxnOp::Read(TxnRead::Check { node: check.node, id: check.check_id }),

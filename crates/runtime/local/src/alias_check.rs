@@ -141,7 +141,7 @@ mod tests {
             check_id: id.into(),
             name: id.into(),
             service_id: service.into(),
-            status,
+            status: status.as_str().into(),
             output,
             ..Default::default()
         }

@@ -2,8 +2,7 @@
 
 use std::net::IpAddr;
 
-use model::{CheckId, HealthCheck, Json, NodeName, NodeService, ServiceAddress, ServiceId, proxy_json};
-use serde_json::json;
+use model::{CheckId, HealthCheck, NodeName, NodeService, ServiceAddress, Status};
 
 use super::error::LocalError;
 use super::limits::WEIGHT_MAX;
@@ -46,35 +45,11 @@ pub fn build_service_as(spec: &ServiceSpec, rules: Rules) -> Result<NodeService,
     }
     validate_address(spec)?;
     model::validate_ports(&spec.ports, spec.port)?;
-    let weights = spec.weights.map(Into::into).unwrap_or_default();
-    validate_weights(weights)?;
+    validate_weights(spec.weights.unwrap_or_default())?;
     if let Some(meta) = &spec.meta {
         model::validate_meta(meta).map_err(|error| LocalError::InvalidMeta(error.to_string()))?;
     }
-    let id = if spec.id.is_empty() { ServiceId::new(&*spec.name) } else { spec.id.clone() };
-    let mut service = NodeService {
-        kind: spec.kind.clone(),
-        id,
-        service: spec.name.clone(),
-        tags: spec.tags.clone(),
-        address: spec.address.clone(),
-        tagged_addresses: spec.tagged_addresses.clone(),
-        meta: spec.meta.clone(),
-        port: if spec.ports.is_empty() { spec.port } else { model::default_port(&spec.ports) },
-        ports: spec.ports.clone(),
-        socket_path: spec.socket_path.clone(),
-        weights,
-        enable_tag_override: spec.enable_tag_override,
-        proxy: build_proxy(spec.proxy.as_ref()),
-        connect: match &spec.connect {
-            Some(connect) if connect.native => json!({"Native": true}),
-            _ => json!({}),
-        },
-        locality: spec.locality.clone(),
-        peer_name: String::new(),
-        create_index: 0,
-        modify_index: 0,
-    };
+    let mut service = spec.record();
     let mut problems = service.mesh_problems(spec.sidecar().is_some());
     problems.extend(sidecar::problems(spec));
     if rules == Rules::OfSidecars {
@@ -144,7 +119,7 @@ fn build_check(
     service: Option<&NodeService>,
     spec: &CheckSpec,
 ) -> BuiltCheck {
-    let status = if spec.status.is_empty() { "critical".to_owned() } else { spec.status.clone() };
+    let status = if spec.status.is_empty() { Status::Critical.into() } else { spec.status.as_str().into() };
     let check = HealthCheck {
         node: node.clone(),
         check_id,
@@ -181,17 +156,6 @@ fn validate_weights(weights: model::Weights) -> Result<(), LocalError> {
         return Err(LocalError::InvalidWeights("DNS Weight must be between 0 and 65535"));
     }
     Ok(())
-}
-
-/// Returns the proxy settings in the format of the catalog, with all default objects and the type of each upstream.
-fn build_proxy(given: Option<&Json>) -> Json {
-    let mut proxy = proxy_json(given.cloned().unwrap_or_default());
-    for upstream in proxy.get_mut("Upstreams").and_then(Json::as_array_mut).into_iter().flatten() {
-        if upstream["DestinationType"] == "" {
-            upstream["DestinationType"] = json!("service");
-        }
-    }
-    proxy
 }
 
 /// Adds the LAN and WAN addresses of the instance if its address is an IP address and they are not specified.

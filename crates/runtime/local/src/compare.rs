@@ -83,20 +83,20 @@ fn compare_service(ours: &NodeService, theirs: &NodeService, found: &mut Differe
     if tags_are_theirs && ours.tags != theirs.tags {
         found.overridden_tags.push((ours.id.clone(), theirs.tags.clone()));
     }
-    let same = ours.kind == theirs.kind
-        && ours.service == theirs.service
-        && (tags_are_theirs || ours.tags == theirs.tags)
-        && ours.address == theirs.address
-        && is_same_addresses(ours, theirs)
-        && is_same_map(ours.meta.as_ref(), theirs.meta.as_ref())
-        && ours.port == theirs.port
-        && ours.ports == theirs.ports
-        && ours.locality == theirs.locality
-        && ours.weights == theirs.weights
-        && ours.enable_tag_override == theirs.enable_tag_override
-        && ours.proxy == theirs.proxy
-        && ours.connect == theirs.connect;
-    if !same {
+    // All other fields must be equal.
+    let ours_as_stored = NodeService {
+        id: theirs.id.clone(),
+        tags: if tags_are_theirs { theirs.tags.clone() } else { ours.tags.clone() },
+        tagged_addresses: theirs.tagged_addresses.clone(),
+        meta: theirs.meta.clone(),
+        create_index: theirs.create_index,
+        modify_index: theirs.modify_index,
+        ..ours.clone()
+    };
+    if ours_as_stored != *theirs
+        || !is_same_addresses(ours, theirs)
+        || !is_same_map(ours.meta.as_ref(), theirs.meta.as_ref())
+    {
         found.services.push(ours.id.clone());
     }
 }
@@ -372,7 +372,7 @@ impl Push {
 fn weight_of_service(service: &NodeService) -> usize {
     let meta: usize = service.meta.iter().flatten().map(|(key, value)| key.len() + value.len()).sum();
     let tags: usize = service.tags.iter().map(String::len).sum();
-    512 + meta + tags + service.proxy.as_object().map_or(0, |proxy| proxy.len() * 64)
+    512 + meta + tags + service.proxy.upstreams.len() * 256
 }
 
 /// Estimates the size of a check in a write, in bytes.

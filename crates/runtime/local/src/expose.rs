@@ -25,9 +25,8 @@ impl Exposed {
     /// Updates the state for a registered service, which may be a proxy that exposes checks or no longer does.
     pub fn put(&mut self, service: &NodeService) {
         self.remove(&service.id);
-        let expose = service.proxy.get("Expose").and_then(|expose| expose.get("Checks"));
-        let behind = service.proxy.get("DestinationServiceID").and_then(|id| id.as_str()).unwrap_or_default();
-        if expose.and_then(model::Json::as_bool) == Some(true) && !behind.is_empty() {
+        let behind = service.proxy.destination_service_id.as_str();
+        if service.proxy.expose.checks && !behind.is_empty() {
             let address = if service.address.is_empty() { ADDRESS_DEFAULT } else { &service.address };
             let name = service.mesh_destination().unwrap_or_default();
             self.proxies.insert((behind.into(), name), (service.id.clone(), address.to_owned()));
@@ -96,8 +95,8 @@ mod tests {
         NodeService {
             id: id.into(),
             address: "10.0.0.9".to_owned(),
-            kind: model::CONNECT_PROXY.to_owned(),
-            proxy: json!({"DestinationServiceName": behind, "DestinationServiceID": behind, "Expose": {"Checks": exposes}}),
+            kind: model::ServiceKind::ConnectProxy.into(),
+            proxy: serde_json::from_value(json!({"DestinationServiceName": behind, "DestinationServiceID": behind, "Expose": {"Checks": exposes}})).unwrap() ,
             ..NodeService::default()
         }
     }

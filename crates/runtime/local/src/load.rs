@@ -153,7 +153,7 @@ fn restore(stored: StoredRegistrations, wall_clock: SystemTime, now: Instant) ->
             );
             continue;
         }
-        "critical".clone_into(&mut check.status);
+        check.status = model::Status::Critical.into();
         match entry.spec {
             Some(spec) => registry.put_check(BuiltCheck { check, spec }, entry.token, entry.source, now),
             None => registry.put_fixed_check(check, entry.token, now),

@@ -71,7 +71,7 @@ impl LocalAgent {
             node: self.node().node.clone(),
             check_id,
             name: name.to_owned(),
-            status: "critical".to_owned(),
+            status: "critical".into(),
             notes,
             service_id: service.map(|service| service.id.clone()).unwrap_or_default(),
             service_name: service.map(|service| service.service.clone()).unwrap_or_default(),

@@ -318,8 +318,8 @@ mod tests {
             (r#"{"UDP":"x:1","Interval":"1s"}"#, "udp"),
             (r#"{"GRPC":"x:1","HTTP":"http://x","Interval":"1s"}"#, "grpc"),
             (r#"{"H2PING":"x:1","Interval":"1s"}"#, "h2ping"),
-            (r#"{"Args":["x"],"Interval":"1s"}"#, "script"),
-            (r#"{"Args":["x"],"DockerContainerID":"c","Interval":"1s"}"#, "docker"),
+            (r#"{"ScriptArgs":["x"],"Interval":"1s"}"#, "script"),
+            (r#"{"ScriptArgs":["x"],"DockerContainerID":"c","Interval":"1s"}"#, "docker"),
             (r#"{"OSService":"x","Interval":"1s"}"#, "os_service"),
         ] {
             assert_eq!(check(json).kind(), kind, "{json}");

@@ -206,7 +206,7 @@ impl Registry {
     ) -> Option<Change> {
         let revision = self.revision + 1;
         let entry = self.checks.get_mut(id)?;
-        let same_status = entry.check.status == status.as_str();
+        let same_status = entry.check.status.as_str() == status.as_str();
         if same_status && entry.check.output == output {
             return Some(Change::Nothing);
         }
@@ -218,7 +218,7 @@ impl Registry {
                 return Some(Change::Output);
             }
         } else {
-            status.as_str().clone_into(&mut check.status);
+            check.status = status.into();
             entry.critical_since = (status == Status::Critical).then_some(now);
         }
         entry.in_sync = false;
@@ -330,7 +330,7 @@ mod tests {
         let mut registry = registry_with(ttl_check("c", "critical", ""), now);
         registry.set_result(&id, Status::Warning, "hot", OutputDelay::None, now);
         registry.put_check(ttl_check("c", "passing", ""), Token::default(), Source::Remote, now);
-        assert_eq!(registry.checks[&id].check.status, "warning");
+        assert_eq!(registry.checks[&id].check.status, model::Status::Warning);
         assert_eq!(registry.checks[&id].check.output, "hot");
     }
 

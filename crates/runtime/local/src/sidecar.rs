@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use model::{CONNECT_PROXY, Json, NodeService, ServiceId, Token};
-use serde_json::{Map, json};
+use model::{NodeService, ProxySettings, ServiceId, ServiceKind, Token};
 
 use super::error::LocalError;
 use super::limits::SIDECAR_CHECK_INTERVAL;
@@ -46,7 +45,7 @@ pub fn definition(given: &ServiceSpec, service: &NodeService, token: &Token) -> 
         sidecar.name = format!("{}{SUFFIX}", service.service).into();
     }
     if sidecar.kind.is_empty() {
-        CONNECT_PROXY.clone_into(&mut sidecar.kind);
+        sidecar.kind = ServiceKind::ConnectProxy.into();
     }
     if sidecar.tags.is_empty() {
         sidecar.tags.clone_from(&service.tags);
@@ -64,37 +63,30 @@ pub fn definition(given: &ServiceSpec, service: &NodeService, token: &Token) -> 
         sidecar.token = token.clone();
     }
     sidecar.connect = None;
-    sidecar.proxy = Some(proxy(given.proxy.as_ref(), service));
+    complete_proxy(sidecar.proxy.get_or_insert_default(), service);
     sidecar
 }
 
-/// Returns the proxy settings in the field order of API responses.
-fn proxy(given: Option<&Json>, service: &NodeService) -> Json {
-    let given = given.and_then(Json::as_object);
-    let text = |field: &str, default: &str| {
-        let given = given.and_then(|given| given.get(field)).and_then(Json::as_str).filter(|text| !text.is_empty());
-        json!(given.unwrap_or(default))
-    };
-    let mut proxy = Map::new();
-    proxy.insert("DestinationServiceName".to_owned(), text("DestinationServiceName", &service.service));
-    proxy.insert("DestinationServiceID".to_owned(), text("DestinationServiceID", &service.id));
-    proxy.insert("LocalServiceAddress".to_owned(), text("LocalServiceAddress", LOCAL_ADDRESS));
-    let port = given.and_then(|given| given.get("LocalServicePort")).and_then(Json::as_i64).filter(|port| *port > 0);
-    let port = port.unwrap_or(service.port);
-    if port > 0 {
-        proxy.insert("LocalServicePort".to_owned(), json!(port));
+/// Points a proxy at its service, where its settings do not say otherwise.
+fn complete_proxy(proxy: &mut ProxySettings, service: &NodeService) {
+    for (field, default) in [
+        (&mut proxy.destination_service_name, &*service.service),
+        (&mut proxy.destination_service_id, &*service.id),
+        (&mut proxy.local_service_address, LOCAL_ADDRESS),
+    ] {
+        if field.is_empty() {
+            default.clone_into(field);
+        }
     }
-    for (field, value) in given.into_iter().flatten() {
-        proxy.entry(field.clone()).or_insert_with(|| value.clone());
+    if proxy.local_service_port <= 0 {
+        proxy.local_service_port = service.port.max(0);
     }
-    Json::Object(proxy)
 }
 
 /// Returns the default checks of a sidecar: a TCP check of its port, and an alias check of its service.
 #[must_use]
 pub fn default_checks(sidecar: &ServiceSpec, service: &ServiceId) -> Vec<CheckSpec> {
-    let proxy = sidecar.proxy.as_ref().and_then(|proxy| proxy.get("LocalServiceAddress"));
-    let address = proxy.and_then(Json::as_str).unwrap_or(LOCAL_ADDRESS);
+    let address = sidecar.proxy.as_ref().map_or(LOCAL_ADDRESS, |proxy| &proxy.local_service_address);
     let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
     let listening = CheckSpec {
         name: "Connect Sidecar Listening".to_owned(),
@@ -160,7 +152,11 @@ mod tests {
     #[test]
     fn missing_settings_are_derived_from_the_service() {
         let parent = NodeService { tags: vec!["t".into()], address: "10.0.0.1".into(), ..service("web", 80) };
-        let given = ServiceSpec { port: 5, proxy: Some(json!({"Config": {"a": 1}})), ..ServiceSpec::default() };
+        let given = ServiceSpec {
+            port: 5,
+            proxy: Some(serde_json::from_str(r#"{"Config": {"a": 1}}"#).unwrap()),
+            ..ServiceSpec::default()
+        };
         let created = definition(&given, &parent, &Token::default());
         assert_eq!(
             (&*created.id, &*created.name, &*created.address),
@@ -171,7 +167,7 @@ mod tests {
             r#"{"DestinationServiceName":"web","DestinationServiceID":"web","LocalServiceAddress":"127.0.0.1","#,
             r#""LocalServicePort":80,"Config":{"a":1}}"#
         );
-        assert_eq!(created.proxy.as_ref().expect("made").to_string(), expected);
+        assert_eq!(created.proxy, serde_json::from_str(expected).unwrap());
         let checks = default_checks(&created, &parent.id);
         assert_eq!((checks[0].tcp.as_str(), checks[1].alias_service.as_str()), ("127.0.0.1:5", "web"));
     }

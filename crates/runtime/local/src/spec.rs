@@ -1,81 +1,24 @@
 //! Service and check definitions: the bodies of `/v1/agent/service/register` and `/v1/agent/check/register`, and the
 //! definitions in configuration files.
 //!
-//! Field names are the canonical ones; other spellings are normalized before. The same format is stored on disk.
+//!  The same format is stored on disk.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::time::Duration;
 
 use model::{
-    CheckId, Json, Locality, ServiceAddress, ServiceId, ServiceName, ServicePort, Status, TextMap, Token, Weights,
+    CheckId, ConnectSettings, Locality, NodeService, Open, ProxySettings, ServiceAddress, ServiceId, ServiceKind,
+    ServiceName, ServicePort, Status, TextMap, Token, Weights,
 };
-use serde::de::{self, Deserializer, Visitor};
-use serde::{Deserialize, Serialize, Serializer};
-
-/// Duration in nanoseconds, parsed from a number or from Go's format (`10s`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Nanos(pub i64);
-
-impl Nanos {
-    /// Returns the duration; negative values become zero.
-    #[must_use]
-    pub fn duration(self) -> Duration {
-        Duration::from_nanos(u64::try_from(self.0).unwrap_or(0))
-    }
-
-    /// Returns the duration if it is positive, otherwise the default.
-    #[must_use]
-    pub fn or(self, default: Duration) -> Duration {
-        if self.0 > 0 { self.duration() } else { default }
-    }
-}
-
-impl Serialize for Nanos {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_i64(self.0)
-    }
-}
-
-impl<'de> Deserialize<'de> for Nanos {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Reader;
-        impl Visitor<'_> for Reader {
-            type Value = Nanos;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a duration such as \"10s\", or a number of nanoseconds")
-            }
-            fn visit_str<E: de::Error>(self, text: &str) -> Result<Nanos, E> {
-                model::parse_nanos(text).map(Nanos).map_err(E::custom)
-            }
-            fn visit_i64<E: de::Error>(self, nanos: i64) -> Result<Nanos, E> {
-                Ok(Nanos(nanos))
-            }
-            fn visit_u64<E: de::Error>(self, nanos: u64) -> Result<Nanos, E> {
-                Ok(Nanos(i64::try_from(nanos).unwrap_or(i64::MAX)))
-            }
-            fn visit_f64<E: de::Error>(self, nanos: f64) -> Result<Nanos, E> {
-                Ok(Nanos(nanos as i64))
-            }
-            // Consul treats other types as "not set".
-            fn visit_bool<E: de::Error>(self, _: bool) -> Result<Nanos, E> {
-                Ok(Nanos(0))
-            }
-            fn visit_unit<E: de::Error>(self) -> Result<Nanos, E> {
-                Ok(Nanos(0))
-            }
-        }
-        deserializer.deserialize_any(Reader)
-    }
-}
+pub use model::{Nanos, null_as_default};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 /// Service definition.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceSpec {
     /// Kind such as `connect-proxy` or `mesh-gateway`; empty for ordinary services.
-    #[serde(deserialize_with = "null_as_default")]
-    pub kind: String,
+    pub kind: Open<ServiceKind>,
     /// Service ID; defaults to the name.
     #[serde(rename = "ID", deserialize_with = "null_as_default")]
     pub id: ServiceId,
@@ -109,7 +52,7 @@ pub struct ServiceSpec {
     #[serde(deserialize_with = "null_as_default")]
     pub enable_tag_override: bool,
     /// SRV weights. Fields missing in the object are 0, which is invalid for `Passing`.
-    pub weights: Option<WeightsSpec>,
+    pub weights: Option<Weights>,
     /// Token for the registration; defaults to the agent's own.
     #[serde(deserialize_with = "null_as_default")]
     pub token: Token,
@@ -118,14 +61,14 @@ pub struct ServiceSpec {
     /// Additional checks.
     #[serde(deserialize_with = "null_as_default")]
     pub checks: Vec<CheckSpec>,
-    /// Proxy settings, stored unchanged.
-    pub proxy: Option<Json>,
+    /// Proxy settings.
+    pub proxy: Option<Box<ProxySettings>>,
     /// Service mesh settings.
     pub connect: Option<ConnectSpec>,
 }
 
 /// Service mesh settings of a service.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ConnectSpec {
     /// The service supports the mesh without a proxy.
@@ -136,6 +79,56 @@ pub struct ConnectSpec {
 }
 
 impl ServiceSpec {
+    /// Returns the catalog record, without validating it.
+    pub(crate) fn record(&self) -> NodeService {
+        // The token and the checks are not part of the record.
+        let Self {
+            kind,
+            id,
+            name,
+            tags,
+            address,
+            tagged_addresses,
+            meta,
+            port,
+            ports,
+            socket_path,
+            locality,
+            enable_tag_override,
+            weights,
+            token: _,
+            check: _,
+            checks: _,
+            proxy,
+            connect,
+        } = self;
+        let mut proxy = proxy.as_deref().cloned().unwrap_or_default();
+        for upstream in proxy.upstreams.iter_mut().filter(|upstream| upstream.destination_type.is_empty()) {
+            "service".clone_into(&mut upstream.destination_type);
+        }
+        let native = connect.as_ref().is_some_and(|connect| connect.native);
+        NodeService {
+            kind: kind.clone(),
+            id: if id.is_empty() { ServiceId::new(&**name) } else { id.clone() },
+            service: name.clone(),
+            tags: tags.clone(),
+            address: address.clone(),
+            tagged_addresses: tagged_addresses.clone(),
+            meta: meta.clone(),
+            port: if ports.is_empty() { *port } else { model::default_port(ports) },
+            ports: ports.clone(),
+            socket_path: socket_path.clone(),
+            weights: weights.unwrap_or_default(),
+            enable_tag_override: *enable_tag_override,
+            proxy: proxy.into(),
+            connect: ConnectSettings { native, ..ConnectSettings::default() }.into(),
+            locality: locality.clone(),
+            peer_name: String::new(),
+            create_index: 0,
+            modify_index: 0,
+        }
+    }
+
     /// Returns the sidecar definition, if any.
     #[must_use]
     pub fn sidecar(&self) -> Option<&Self> {
@@ -143,24 +136,8 @@ impl ServiceSpec {
     }
 }
 
-/// SRV weights in a definition.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct WeightsSpec {
-    /// Weight while passing.
-    pub passing: i64,
-    /// Weight while warning.
-    pub warning: i64,
-}
-
-impl From<WeightsSpec> for Weights {
-    fn from(given: WeightsSpec) -> Self {
-        Self { passing: given.passing, warning: given.warning }
-    }
-}
-
 /// Check definition without its service.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CheckSpec {
     /// Check ID; derived from the service or the name if empty.
@@ -176,7 +153,7 @@ pub struct CheckSpec {
     #[serde(deserialize_with = "null_as_default")]
     pub notes: String,
     /// Command and arguments of a script check.
-    #[serde(alias = "Args", deserialize_with = "null_as_default")]
+    #[serde(deserialize_with = "null_as_default")]
     pub script_args: Vec<String>,
     /// URL of an HTTP check.
     #[serde(rename = "HTTP", deserialize_with = "null_as_default")]
@@ -283,14 +260,6 @@ impl CheckSpec {
     }
 }
 
-pub fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Default + Deserialize<'de>,
-{
-    Ok(Option::<T>::deserialize(deserializer)?.unwrap_or_default())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -313,13 +282,6 @@ mod tests {
     fn an_empty_check_in_a_service_is_no_check() {
         assert!(check("{}").is_empty());
         assert!(!check(r#"{"Name":"x"}"#).is_empty());
-    }
-
-    #[test]
-    fn configuration_files_and_kept_files_name_the_command_differently() {
-        let from_file = check(r#"{"Args":["/bin/true"],"Interval":"1s"}"#);
-        assert_eq!(from_file, check(r#"{"ScriptArgs":["/bin/true"],"Interval":"1s"}"#));
-        assert!(from_file.is_script());
     }
 
     #[test]

@@ -72,7 +72,7 @@ impl Catalog {
         for one in registrations {
             self.services.extend(names(one));
             for check in one.check.iter().chain(&one.checks) {
-                self.checks.insert(check.check_id.to_string(), check.status.clone());
+                self.checks.insert(check.check_id.to_string(), check.status.to_string());
             }
         }
         Ok(())

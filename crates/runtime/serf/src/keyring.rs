@@ -72,7 +72,7 @@ pub async fn run(pool: &Pool, operation: KeyOperation, key: &str, relay_factor: 
     let failed = |error: String| KeyReport { error: Some(error), ..KeyReport::default() };
     let key = match model::decode_base64(key) {
         Ok(key) => key,
-        Err(error) => return failed(error),
+        Err(error) => return failed(error.to_string()),
     };
     let question = QueryRequest {
         name: query(operation).to_owned(),

@@ -61,7 +61,10 @@ pub fn read(path: &Path) -> Result<Option<Vec<Vec<u8>>>, KeyringFileError> {
 
 fn parse(bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     let texts: Vec<String> = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
-    let keys: Vec<_> = texts.iter().map(|text| model::decode_base64(text)).collect::<Result<_, _>>()?;
+    let keys: Vec<_> = texts
+        .iter()
+        .map(|text| model::decode_base64(text).map_err(|error| error.to_string()))
+        .collect::<Result<_, _>>()?;
     if keys.is_empty() { Err("it has no keys".to_owned()) } else { Ok(keys) }
 }
 

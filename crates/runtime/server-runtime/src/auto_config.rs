@@ -66,8 +66,8 @@ impl AutoConfigServer {
                 config: given.method.clone(),
                 ..AclAuthMethod::default()
             };
-            Method::parse(&method).map_err(anyhow::Error::msg).context("auto_config.authorization.static")?;
-            let assertions = Assertions::new(given.assertions.clone()).map_err(anyhow::Error::msg);
+            Method::parse(&method).context("auto_config.authorization.static")?;
+            let assertions = Assertions::new(given.assertions.clone());
             anyhow::Ok((method, assertions.context("auto_config.authorization.static")?))
         });
         let keyring = config.data_dir.as_ref().filter(|_| !config.gossip_encryption.disable_keyring_file);
@@ -150,7 +150,8 @@ impl Server {
                 Ok(AutoConfigResponse::Certificate(certificate(response?)?))
             }
             AutoConfigRequest::Configuration { datacenter, node, segment, jwt, request } => {
-                let (ours, name) = (self.datacenter(), AgentName::new(&node, &segment).map_err(denied)?);
+                let (ours, name) =
+                    (self.datacenter(), AgentName::new(&node, &segment).map_err(|error| denied(error.message))?);
                 if datacenter != ours {
                     return Err(failed(format!(
                         "invalid datacenter {datacenter:?} - agent auto configuration cannot target a remote datacenter"
@@ -179,7 +180,9 @@ impl Server {
         let login = Login::Bearer { auth_method: method.name.clone(), bearer: jwt, meta: Default::default() };
         let seconds = i64::try_from(now().0 / 1_000_000_000).unwrap_or(i64::MAX);
         match self.logins().find(method, &login, &Token::default(), seconds).await {
-            Ok(LoginResult::Identity(identity, _)) => assertions.check(&identity, name).map_err(denied),
+            Ok(LoginResult::Identity(identity, _)) => {
+                assertions.check(&identity, name).map_err(|error| denied(error.message))
+            }
             Ok(LoginResult::Answer(_)) => Err(denied("the JWT does not identify its subject")),
             Err(error) => Err(denied(format_args!("failed JWT authorization: {error}"))),
         }

@@ -145,6 +145,6 @@ fn common_check(check: &Value, output_max_size: usize) -> Map<String, Value> {
     }
     rendered.insert("Header".to_owned(), hide_named(&field_or(check, "Header", json!({}))));
     rendered.insert("OutputMaxSize".to_owned(), field_or(check, "OutputMaxSize", output_max_size));
-    rendered.insert("ScriptArgs".to_owned(), field_or(check, "Args", json!([])));
+    rendered.insert("ScriptArgs".to_owned(), field_or(check, "ScriptArgs", json!([])));
     rendered
 }

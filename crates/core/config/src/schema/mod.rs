@@ -6,9 +6,6 @@
 
 mod auto_config;
 mod definitions;
-mod entries;
-mod entries_gateways;
-mod entries_policies;
 mod ignored;
 mod old_flags;
 mod peering;
@@ -18,7 +15,6 @@ mod tls;
 
 pub(crate) use definitions::field_named;
 pub use definitions::{CHECK, Field, FieldKind, HEADER, SERVICE, WATCH};
-pub use entries::{EntryField, EntryShape, Show, entry_fields};
 pub(crate) use old_flags::replace_old_flags;
 pub use old_flags::{OLD_FLAGS, OldFlag};
 pub(crate) use renamed::renamed;

@@ -29,7 +29,7 @@ impl Catalog {
     pub fn service(&mut self, node: &str, service: Value, states: &[&str]) {
         let node = self.nodes.iter().find(|other| *other.node == *node).expect("the node was added before");
         let service: NodeService = serde_json::from_value(service).expect("a service of the API");
-        let check = |state: &&str| Arc::new(HealthCheck { status: (*state).to_owned(), ..HealthCheck::default() });
+        let check = |state: &&str| Arc::new(HealthCheck { status: (*state).into(), ..HealthCheck::default() });
         let checks = states.iter().map(check).collect();
         self.rows.push(CheckServiceNode { node: Arc::clone(node), service: Arc::new(service), checks });
     }

@@ -4,12 +4,28 @@
 
 use serde::Deserialize;
 
-use super::decode;
-use crate::{Json, parse_duration};
+use crate::{InvalidDuration, Json, parse_duration};
+
+/// Reason why the arguments are not supported.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidArguments {
+    /// An argument is unknown, or has another type.
+    #[error(transparent)]
+    Value(#[from] lenient::Error),
+    /// There is not exactly one service.
+    #[error("Config needs either GrpcService or HttpService")]
+    Service,
+    /// The service has no usable location.
+    #[error("Target needs either a Service in the default namespace or a URI of the form host:port")]
+    Target,
+    /// A timeout is no duration.
+    #[error("Timeout: {0}")]
+    Timeout(#[from] InvalidDuration),
+}
 
 /// Arguments of `builtin/ext-authz`.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+
 struct Arguments {
     // `Extension` reads these two.
     #[serde(default, rename = "proxy_type")]
@@ -21,7 +37,7 @@ struct Arguments {
 
 /// Settings of external authorization. Exactly one of the two services is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct ExternalAuthorization {
     /// Service with Envoy's gRPC interface for authorization.
     pub grpc_service: Option<GrpcAuthorization>,
@@ -45,7 +61,7 @@ pub struct ExternalAuthorization {
 
 /// Authorization service that speaks gRPC.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct GrpcAuthorization {
     /// Location.
     pub target: AuthorizationTarget,
@@ -57,7 +73,7 @@ pub struct GrpcAuthorization {
 
 /// Authorization service that speaks HTTP.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct HttpAuthorization {
     /// Location.
     pub target: AuthorizationTarget,
@@ -71,7 +87,7 @@ pub struct HttpAuthorization {
 
 /// Location of an authorization service. Exactly one of `service` and `uri` is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct AuthorizationTarget {
     /// Upstream of the proxy.
     pub service: Option<AuthorizationService>,
@@ -83,7 +99,7 @@ pub struct AuthorizationTarget {
 
 /// Upstream that authorizes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct AuthorizationService {
     /// Name of the service.
     pub name: String,
@@ -93,7 +109,7 @@ pub struct AuthorizationService {
 
 /// Headers of the request to an authorization service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct AuthorizationRequest {
     /// Headers of the caller.
     pub allowed_headers: Vec<NameMatcher>,
@@ -103,7 +119,7 @@ pub struct AuthorizationRequest {
 
 /// Headers that are taken from the response of an authorization service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct AuthorizationResponse {
     /// Headers that replace those of the request.
     pub allowed_upstream_headers: Vec<NameMatcher>,
@@ -119,7 +135,7 @@ pub struct AuthorizationResponse {
 
 /// Condition for the name of a header. One of the texts is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct NameMatcher {
     /// Whole name.
     pub exact: Option<String>,
@@ -137,7 +153,7 @@ pub struct NameMatcher {
 
 /// Header with its value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct HeaderValue {
     /// Name.
     pub key: String,
@@ -147,7 +163,7 @@ pub struct HeaderValue {
 
 /// Part of a request's body that an authorization service gets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct AuthorizedBody {
     /// Largest size.
     pub max_request_bytes: u32,
@@ -162,9 +178,9 @@ impl ExternalAuthorization {
     ///
     /// # Errors
     /// Returns the argument that is invalid or not supported.
-    pub fn read(arguments: &Json) -> Result<Self, String> {
-        let Arguments { config, .. } = decode(arguments).map_err(|error| error.to_string())?;
-        let target = config.target().ok_or("Config needs either GrpcService or HttpService")?;
+    pub fn read(arguments: &Json) -> Result<Self, InvalidArguments> {
+        let Arguments { config, .. } = lenient::Decoder::new(&arguments.into(), &lenient::refuse).weak().decode()?;
+        let target = config.target().ok_or(InvalidArguments::Service)?;
         let is_default = |name: &Option<String>| name.as_ref().is_none_or(|name| name == crate::DEFAULT_NAMESPACE);
         let is_valid = match (&target.service, &target.uri) {
             (Some(service), None) => is_default(&service.namespace) && is_default(&service.partition),
@@ -172,10 +188,10 @@ impl ExternalAuthorization {
             _ => false,
         };
         if !is_valid {
-            return Err("Target needs either a Service in the default namespace or a URI of the form host:port".into());
+            return Err(InvalidArguments::Target);
         }
         for timeout in [&target.timeout, &config.timeout].into_iter().flatten() {
-            parse_duration(timeout).map_err(|error| format!("Timeout: {error}"))?;
+            parse_duration(timeout)?;
         }
         Ok(config)
     }

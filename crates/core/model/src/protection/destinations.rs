@@ -1,21 +1,8 @@
 //! The setting of the `mesh` entry that keeps transparent proxies inside of the mesh.
 
-use serde::Deserialize;
-
 use super::decode;
 use crate::Json;
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct MeshEntry {
-    transparent_proxy: TransparentProxy,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct TransparentProxy {
-    mesh_destinations_only: bool,
-}
+use crate::entry::Mesh;
 
 /// Destinations that a service behind a transparent proxy may dial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +17,7 @@ impl Destinations {
     /// Reads the `mesh` entry, which is null if there is none. An entry that cannot be read restricts.
     #[must_use]
     pub fn of(entry: &Json) -> Self {
-        match decode::<MeshEntry>(entry) {
+        match decode::<Mesh>(entry) {
             Ok(entry) if !entry.transparent_proxy.mesh_destinations_only => Self::Any,
             Ok(_) | Err(_) => Self::MeshOnly,
         }

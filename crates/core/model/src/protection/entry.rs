@@ -1,6 +1,7 @@
 //! Protections in config entries that cannot be enforced.
 
-use super::{Extension, ExtensionKind, invalid_override, is_set, list, refusal, unsupported};
+use super::{Extension, ExtensionKind, invalid_resource, is_resource, is_set, refusal, unsupported};
+use crate::entry::{EntryBody, LimitMode, Mesh, ServiceDefaults};
 use crate::{ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Json};
 
 /// TLS 1.2 cipher suites of Envoy.
@@ -36,42 +37,39 @@ const UNDERSCORE_ACTIONS: [&str; 3] = ["ALLOW", "REJECT_REQUEST", "DROP_HEADER"]
 /// Returns the error for an entry with a protection that is not enforced, such as a change of headers that Envoy rejects.
 #[must_use]
 pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
-    let fields = Json::Object(entry.fields.clone());
+    let fields = Json::Object(entry.fields());
     let request_limits = "; use limits.request_limits in the configuration of the servers";
-    let field = match entry.kind {
-        EntryKind::ServiceIntentions => find(&fields, &["SamenessGroup"], is_set),
-        EntryKind::ServiceDefaults | EntryKind::ProxyDefaults => {
-            let upstreams = &fields["UpstreamConfig"];
-            let mut upstreams = list(&upstreams["Overrides"]).iter().chain([&upstreams["Defaults"]]);
-            let error = upstreams.find_map(|it| invalid_override(it, &["EnvoyListenerJSON", "EnvoyClusterJSON"]));
-            return unsupported(&fields).or(error.map(|error| format!("UpstreamConfig.{error}")));
+    let field = match &entry.body {
+        EntryBody::ServiceIntentions(_) => find(&fields, &["SamenessGroup"], is_set),
+        EntryBody::ServiceDefaults(defaults) => return defaults_refusal(defaults),
+        EntryBody::ProxyDefaults(defaults) => return unsupported(&defaults.config, &defaults.envoy_extensions),
+        EntryBody::Mesh(mesh) => return mesh_refusal(mesh),
+        EntryBody::ControlPlaneRequestLimit(limit) => {
+            let is_enforcing = limit.mode == LimitMode::Enforcing;
+            return is_enforcing.then(|| format!("Mode enforcing is not supported{request_limits}"));
         }
-        EntryKind::Mesh => return mesh_refusal(&fields),
-        EntryKind::ControlPlaneRequestLimit => {
-            return (fields["Mode"] == "enforcing").then(|| format!("Mode enforcing is not supported{request_limits}"));
-        }
-        EntryKind::RateLimit => {
+        EntryBody::RateLimit(_) => {
             let is_limit = |rate: &Json| rate.as_f64().is_some_and(|rate| rate >= 0.0);
             let rate = find(&fields, &["ReadRate", "WriteRate"], is_limit);
             return rate.map(|field| format!("{field} is not supported{request_limits}"));
         }
         // The gateway would expose the service of that name in the default namespace.
-        EntryKind::IngressGateway | EntryKind::TerminatingGateway => {
+        EntryBody::IngressGateway(_) | EntryBody::TerminatingGateway(_) => {
             find(&fields, &["Namespace"], |name| is_set(name) && name != DEFAULT_NAMESPACE)
         }
         // Gateways deny the traffic that needs an unsupported setting of these; see `entry_warning`.
-        EntryKind::ApiGateway | EntryKind::HttpRoute | EntryKind::TcpRoute => None,
-        EntryKind::JwtProvider => find(&fields, &["CaCertificateProviderInstance"], is_set),
+        EntryBody::ApiGateway(_) | EntryBody::HttpRoute(_) | EntryBody::TcpRoute(_) => None,
+        EntryBody::JwtProvider(_) => find(&fields, &["CaCertificateProviderInstance"], is_set),
         // Only proxies that cannot connect would use it.
-        EntryKind::InferenceGateway => None,
+        EntryBody::InferenceGateway(_) => None,
         // Everything that protects in these is enforced.
-        EntryKind::ExportedServices
-        | EntryKind::FileSystemCertificate
-        | EntryKind::InlineCertificate
-        | EntryKind::SamenessGroup
-        | EntryKind::ServiceResolver
-        | EntryKind::ServiceRouter
-        | EntryKind::ServiceSplitter => None,
+        EntryBody::ExportedServices(_)
+        | EntryBody::FileSystemCertificate(_)
+        | EntryBody::InlineCertificate(_)
+        | EntryBody::SamenessGroup(_)
+        | EntryBody::ServiceResolver(_)
+        | EntryBody::ServiceRouter(_)
+        | EntryBody::ServiceSplitter(_) => None,
     };
     field.map(|field| refusal(&field)).or_else(|| super::headers::refusal(&fields))
 }
@@ -79,8 +77,13 @@ pub fn entry_refusal(entry: &ConfigEntry) -> Option<String> {
 /// Returns the warning for an entry that is stored although a part of it is not supported.
 #[must_use]
 pub fn entry_warning(entry: &ConfigEntry) -> Option<String> {
-    let (fields, ConfigEntry { kind, name, .. }) = (Json::Object(entry.fields.clone()), entry);
-    let extension = Extension::all(&fields).find(|extension| extension.kind == ExtensionKind::Dispensable);
+    let (kind, name) = (entry.kind(), &entry.name);
+    let extensions = match &entry.body {
+        EntryBody::ServiceDefaults(defaults) => defaults.envoy_extensions.as_slice(),
+        EntryBody::ProxyDefaults(defaults) => &defaults.envoy_extensions,
+        _ => &[],
+    };
+    let extension = Extension::all(extensions).find(|extension| extension.kind == ExtensionKind::Dispensable);
     let extension = extension.map(|extension| format!("{}, which has no effect", extension.field()));
     let denying = denying_field(entry)
         .map(|field| format!("{field}, which is not supported: the gateway denies the traffic that needs it"));
@@ -95,12 +98,12 @@ pub fn entry_warning(entry: &ConfigEntry) -> Option<String> {
 /// Returns the field of an API gateway or route because of which the gateway denies traffic.
 #[must_use]
 pub fn denying_field(entry: &ConfigEntry) -> Option<String> {
-    let names: &[&str] = match entry.kind {
+    let names: &[&str] = match entry.kind() {
         EntryKind::HttpRoute | EntryKind::TcpRoute => &["SDS", "ExtAuthz", "ExtProc"],
         EntryKind::ApiGateway => &["ExtAuthz"],
         _ => return None,
     };
-    find(&Json::Object(entry.fields.clone()), names, is_set)
+    find(&Json::Object(entry.fields()), names, is_set)
 }
 
 /// Returns the path of the first field with one of these names whose value is wanted.
@@ -122,20 +125,30 @@ fn find(value: &Json, names: &[&str], is_wanted: fn(&Json) -> bool) -> Option<St
 }
 
 /// Returns the error for a value that proxies would reject.
-fn mesh_refusal(fields: &Json) -> Option<String> {
-    let normalization = "/HTTP/Incoming/RequestNormalization";
-    let choices: [(String, &[&str]); 6] = [
-        ("/TLS/Incoming/CipherSuites".to_owned(), &CIPHER_SUITES),
-        ("/TLS/Outgoing/CipherSuites".to_owned(), &CIPHER_SUITES),
-        ("/TLS/Incoming/ECDHCurves".to_owned(), &CURVES),
-        ("/TLS/Outgoing/ECDHCurves".to_owned(), &CURVES),
-        (format!("{normalization}/PathWithEscapedSlashesAction"), &SLASH_ACTIONS),
-        (format!("{normalization}/HeadersWithUnderscoresAction"), &UNDERSCORE_ACTIONS),
+fn mesh_refusal(mesh: &Mesh) -> Option<String> {
+    let (incoming, outgoing, normalization) = (mesh.incoming_tls(), mesh.outgoing_tls(), mesh.normalization());
+    let given = |action: String| Vec::from_iter(Some(action).filter(|action| !action.is_empty()));
+    let (slashes, underscores) =
+        (normalization.path_with_escaped_slashes_action, normalization.headers_with_underscores_action);
+    let choices: [(&str, Vec<String>, &[&str]); 6] = [
+        ("TLS.Incoming.CipherSuites", incoming.cipher_suites, &CIPHER_SUITES),
+        ("TLS.Outgoing.CipherSuites", outgoing.cipher_suites, &CIPHER_SUITES),
+        ("TLS.Incoming.ECDHCurves", incoming.ecdh_curves, &CURVES),
+        ("TLS.Outgoing.ECDHCurves", outgoing.ecdh_curves, &CURVES),
+        ("HTTP.Incoming.RequestNormalization.PathWithEscapedSlashesAction", given(slashes), &SLASH_ACTIONS),
+        ("HTTP.Incoming.RequestNormalization.HeadersWithUnderscoresAction", given(underscores), &UNDERSCORE_ACTIONS),
     ];
-    choices.iter().find_map(|(path, known)| {
-        let given = fields.pointer(path)?;
-        let mut values = list(given).iter().chain([given]).filter_map(Json::as_str);
-        let unknown = values.find(|value| !known.contains(value))?;
-        Some(format!("{}: {unknown:?} is not supported; use {}", path[1..].replace('/', "."), known.join(", ")))
+    choices.iter().find_map(|(path, values, known)| {
+        let unknown = values.iter().find(|value| !known.contains(&value.as_str()))?;
+        Some(format!("{path}: {unknown:?} is not supported; use {}", known.join(", ")))
     })
+}
+
+fn defaults_refusal(defaults: &ServiceDefaults) -> Option<String> {
+    let upstreams = defaults.upstream_config.iter().flat_map(|it| it.overrides.iter().chain(&it.defaults));
+    let mut resources = upstreams
+        .flat_map(|it| [("EnvoyListenerJSON", &it.envoy_listener_json), ("EnvoyClusterJSON", &it.envoy_cluster_json)]);
+    let invalid = resources.find(|(_, text)| !text.is_empty() && !is_resource(text));
+    let invalid = invalid.map(|(field, _)| format!("UpstreamConfig.{}", invalid_resource(field)));
+    unsupported(&Json::Null, &defaults.envoy_extensions).or(invalid)
 }

@@ -1,8 +1,8 @@
 //! Extensions of Envoy (`EnvoyExtensions`).
 
 use super::authorization::ExternalAuthorization;
-use super::{list, plain, setting};
-use crate::{API_GATEWAY, CONNECT_PROXY, INGRESS_GATEWAY, Json, MESH_GATEWAY, TERMINATING_GATEWAY};
+use super::setting;
+use crate::{EnvoyExtension, Json, Keyword as _, ServiceKind};
 
 /// Arguments of `builtin/lua`, without case and underscores.
 const LUA: [&str; 3] = ["proxytype", "listener", "script"];
@@ -50,22 +50,23 @@ pub struct Extension {
     /// Direction of its traffic; `None` for both.
     pub direction: Option<Direction>,
     /// Kind of the proxies that it is for; `None` if the arguments name none.
-    pub proxy_kind: Option<&'static str>,
+    pub proxy_kind: Option<ServiceKind>,
     /// Arguments as they were written.
     pub arguments: Json,
 }
 
 impl Extension {
-    /// Returns the extensions in the settings of a proxy.
-    pub fn all(settings: &Json) -> impl Iterator<Item = Self> {
-        list(&settings["EnvoyExtensions"]).iter().map(Self::read)
+    /// Reads the extensions of a proxy.
+    pub fn all(extensions: &[EnvoyExtension]) -> impl Iterator<Item = Self> {
+        extensions.iter().map(Self::read)
     }
 
     /// Reads an extension.
     #[must_use]
-    pub fn read(given: &Json) -> Self {
-        let (name, arguments) = (given["Name"].as_str().unwrap_or_default(), &given["Arguments"]);
-        let is_required = given["Required"] == true;
+    pub fn read(given: &EnvoyExtension) -> Self {
+        // `support` lists the versions.
+        let EnvoyExtension { name, required, arguments, consul_version: _, envoy_version: _ } = given;
+        let (name, is_required, arguments) = (name.as_str(), *required, &**arguments);
         let text = |name: &str| Some(setting(arguments, name)).filter(super::is_set);
         let (listener, proxy_type) = (text("Listener").or_else(|| text("ListenerType")), text("ProxyType"));
         let direction = match (listener.as_ref().map(Json::as_str), name) {
@@ -75,12 +76,16 @@ impl Extension {
             (Some(Some("outbound")), _) => Some(Direction::Outbound),
             _ => None,
         };
-        let kinds = [CONNECT_PROXY, API_GATEWAY, INGRESS_GATEWAY, TERMINATING_GATEWAY, MESH_GATEWAY];
-        let proxy_kind = kinds.into_iter().find(|kind| proxy_type.as_ref().is_some_and(|given| given == kind));
+        let is_named = |kind: &ServiceKind| proxy_type.as_ref().is_some_and(|given| given == kind.as_str());
+        let proxy_kind = ServiceKind::ALL.iter().copied().find(is_named);
         let is_understood = |known: &[&str]| {
             (listener.is_none() || direction.is_some())
                 && proxy_type.is_some() == proxy_kind.is_some()
-                && arguments.as_object().into_iter().flatten().all(|(key, _)| known.contains(&plain(key).as_str()))
+                && arguments
+                    .as_object()
+                    .into_iter()
+                    .flatten()
+                    .all(|(key, _)| known.iter().any(|known| lenient::same_name(known, key)))
         };
         let kind = match name {
             "builtin/lua" if is_understood(&LUA) => ExtensionKind::Lua,
@@ -97,15 +102,17 @@ impl Extension {
     }
 
     /// Returns whether the extension is for traffic in a direction through a proxy of this kind.
-    pub(super) fn applies(&self, kind: &str, direction: Direction) -> bool {
+    pub(super) fn applies(&self, kind: ServiceKind, direction: Direction) -> bool {
         let is_its_direction = self.direction.is_none_or(|own| own == direction);
         let is_its_kind = self.proxy_kind.is_none_or(|own| own == kind);
         match kind {
             // Callers reach the upstreams through the same listeners.
-            API_GATEWAY | INGRESS_GATEWAY => is_its_kind,
+            ServiceKind::ApiGateway | ServiceKind::IngressGateway => is_its_kind,
             // It takes the place of a sidecar.
-            TERMINATING_GATEWAY => is_its_direction && (is_its_kind || self.proxy_kind == Some(CONNECT_PROXY)),
-            _ => is_its_direction && is_its_kind,
+            ServiceKind::TerminatingGateway => {
+                is_its_direction && (is_its_kind || self.proxy_kind == Some(ServiceKind::ConnectProxy))
+            }
+            ServiceKind::ConnectProxy | ServiceKind::MeshGateway => is_its_direction && is_its_kind,
         }
     }
 

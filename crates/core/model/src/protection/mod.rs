@@ -15,8 +15,9 @@ pub use destinations::Destinations;
 pub use entry::{denying_field, entry_refusal, entry_warning};
 pub use extension::{Direction, Extension, ExtensionKind};
 
-use crate::opaque::{plain, spellings};
-use crate::{CONNECT_PROXY, Json, merge_central_config, same_name};
+use crate::entry::{Mesh, RequestNormalization};
+use crate::opaque::spellings;
+use crate::{EnvoyExtension, Json, MergedProxy, ProxySettings, ServiceKind};
 
 /// Keys of a proxy's `Config` that replace the listener for callers or the cluster of the service.
 const INBOUND_OVERRIDES: [&str; 2] = ["envoy_public_listener_json", "envoy_local_cluster_json"];
@@ -24,10 +25,6 @@ const INBOUND_OVERRIDES: [&str; 2] = ["envoy_public_listener_json", "envoy_local
 const UPSTREAM_OVERRIDES: [&str; 2] = ["envoy_listener_json", "envoy_cluster_json"];
 /// Default limit of Envoy for the headers of a request, in kilobytes.
 const HEADERS_KB_DEFAULT: u64 = 60;
-
-fn list(value: &Json) -> &[Json] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
-}
 
 /// Returns the first of these keys that is set in an opaque configuration.
 fn first_set(config: &Json, names: &[&str]) -> Option<String> {
@@ -40,31 +37,37 @@ fn refusal(field: &str) -> String {
 
 /// Returns the error for the settings of a proxy (`Proxy` of a registration) if no proxy can enforce them.
 #[must_use]
-pub fn proxy_refusal(settings: &Json) -> Option<String> {
-    unsupported(settings).map(|error| format!("Proxy.{error}"))
+pub fn proxy_refusal(settings: &ProxySettings) -> Option<String> {
+    let of_upstreams = || {
+        let error = settings.upstreams.iter().find_map(|it| invalid_override(&it.config, &UPSTREAM_OVERRIDES))?;
+        Some(format!("Upstreams.Config.{error}"))
+    };
+    let error = unsupported(&settings.config, &settings.envoy_extensions).or_else(of_upstreams)?;
+    Some(format!("Proxy.{error}"))
 }
 
 /// Returns the error for a listener or cluster in Envoy's JSON that is not one.
 fn invalid_override(config: &Json, names: &[&str]) -> Option<String> {
-    let is_valid = |value: &Json| {
-        let resource = value.as_str().and_then(|text| serde_json::from_str::<Json>(text).ok());
-        !is_set(value) || resource.is_some_and(|resource| resource["name"].is_string())
-    };
-    let name = names.iter().find(|name| !spellings(config, name).all(is_valid))?;
-    Some(format!("{name} is invalid; it must be a text with a JSON object that has a name"))
+    let is_valid = |value: &Json| !is_set(value) || value.as_str().is_some_and(is_resource);
+    names.iter().find(|name| !spellings(config, name).all(is_valid)).map(|name| invalid_resource(name))
+}
+
+/// Returns whether a text is a JSON object with a name.
+fn is_resource(text: &str) -> bool {
+    serde_json::from_str::<Json>(text).is_ok_and(|resource| resource.get("name").is_some_and(Json::is_string))
+}
+
+fn invalid_resource(field: &str) -> String {
+    format!("{field} is invalid; it must be a text with a JSON object that has a name")
 }
 
 /// Returns the error for the first field that no proxy can enforce, of a registration's `Proxy` or of an entry with
 /// defaults for it.
-fn unsupported(settings: &Json) -> Option<String> {
-    let misplaced = first_set(&settings["Config"], &UPSTREAM_OVERRIDES).map(|key| refusal(&key));
-    let own = misplaced.or_else(|| invalid_override(&settings["Config"], &INBOUND_OVERRIDES));
-    let of_upstream = |upstream: &Json| invalid_override(&upstream["Config"], &UPSTREAM_OVERRIDES);
-    let of_upstreams = list(&settings["Upstreams"]).iter().find_map(of_upstream);
-    let extension = Extension::all(settings).find(|extension| extension.kind == ExtensionKind::Unsupported);
-    own.map(|error| format!("Config.{error}"))
-        .or(of_upstreams.map(|error| format!("Upstreams.Config.{error}")))
-        .or(extension.map(|extension| refusal(&extension.field())))
+fn unsupported(config: &Json, extensions: &[EnvoyExtension]) -> Option<String> {
+    let misplaced = first_set(config, &UPSTREAM_OVERRIDES).map(|key| refusal(&key));
+    let own = misplaced.or_else(|| invalid_override(config, &INBOUND_OVERRIDES));
+    let extension = Extension::all(extensions).find(|extension| extension.kind == ExtensionKind::Unsupported);
+    own.map(|error| format!("Config.{error}")).or(extension.map(|extension| refusal(&extension.field())))
 }
 
 /// A program that proxies traffic.
@@ -82,27 +85,28 @@ pub struct Enforcer<'a> {
     /// The program.
     pub program: Program,
     /// Kind of the proxy's service, such as `connect-proxy`.
-    pub kind: &'a str,
+    pub kind: ServiceKind,
     /// `Proxy` of its registration, merged with central configuration.
-    pub settings: &'a Json,
-    /// The `mesh` entry; null if there is none.
-    pub mesh: &'a Json,
+    pub settings: &'a MergedProxy,
+    /// The `mesh` entry.
+    pub mesh: &'a Mesh,
 }
 
 impl Enforcer<'_> {
     /// Returns the extensions for traffic in a direction.
     pub fn extensions(&self, direction: Direction) -> impl Iterator<Item = Extension> {
-        Extension::all(self.settings).filter(move |extension| extension.applies(self.kind, direction))
+        Extension::all(&self.settings.proxy.envoy_extensions)
+            .filter(move |extension| extension.applies(self.kind, direction))
     }
 
     /// Returns the setting because of which all callers must be denied; `None` if everything is enforced.
     #[must_use]
     pub fn blocks_callers(&self, is_http: bool) -> Option<String> {
-        let config = &self.settings["Config"];
+        let config = &self.settings.proxy.config;
         let limits_headers = limit(config, "max_request_headers_kb").is_some_and(|limit| limit < HEADERS_KB_DEFAULT);
         let misses_requests = is_http && self.program == Program::BuiltIn;
         let others = [
-            (is_set(&self.settings["RateLimits"]) && (misses_requests || !is_http), "RateLimits"),
+            (self.settings.rate_limits.is_set() && (misses_requests || !is_http), "RateLimits"),
             (misses_requests && limits_headers, "MaxRequestHeadersKB"),
             (misses_requests && self.restricts_requests(), "HTTP of the mesh entry"),
         ];
@@ -117,25 +121,27 @@ impl Enforcer<'_> {
     pub fn blocks_upstream(&self, config: &Json, is_http: bool) -> Option<String> {
         first_set(config, &UPSTREAM_OVERRIDES)
             .filter(|_| !self.is_envoy_sidecar())
-            .or_else(|| first_set(&self.settings["Config"], &UPSTREAM_OVERRIDES))
+            .or_else(|| first_set(&self.settings.proxy.config, &UPSTREAM_OVERRIDES))
             .or_else(|| self.lost_extension(Direction::Outbound, is_http))
     }
 
     fn is_envoy_sidecar(&self) -> bool {
-        self.program == Program::Envoy && self.kind == CONNECT_PROXY
+        self.program == Program::Envoy && self.kind == ServiceKind::ConnectProxy
     }
 
     /// Returns whether the `mesh` entry removes headers from requests or rejects requests.
     fn restricts_requests(&self) -> bool {
-        let normalization = &self.mesh["HTTP"]["Incoming"]["RequestNormalization"];
-        let action = |field: &str| normalization[field].as_str().unwrap_or_default();
-        self.mesh["HTTP"]["SanitizeXForwardedClientCert"] == true
-            || normalization["MergeSlashes"] == true
-            || !matches!(action("HeadersWithUnderscoresAction"), "" | "ALLOW")
-            || !matches!(
-                action("PathWithEscapedSlashesAction"),
-                "" | "IMPLEMENTATION_SPECIFIC_DEFAULT" | "KEEP_UNCHANGED"
-            )
+        let RequestNormalization {
+            // These proxies never normalize paths.
+            insecure_disable_path_normalization: _,
+            merge_slashes,
+            path_with_escaped_slashes_action: slashes,
+            headers_with_underscores_action: underscores,
+        } = self.mesh.normalization();
+        self.mesh.hides_client_certificates()
+            || merge_slashes
+            || !matches!(underscores.as_str(), "" | "ALLOW")
+            || !matches!(slashes.as_str(), "" | "IMPLEMENTATION_SPECIFIC_DEFAULT" | "KEEP_UNCHANGED")
     }
 
     fn lost_extension(&self, direction: Direction, is_http: bool) -> Option<String> {
@@ -152,15 +158,6 @@ impl Enforcer<'_> {
         };
         self.extensions(direction).find(is_lost).map(|extension| extension.field())
     }
-}
-
-/// Returns the `Config` of an upstream, also of one that the proxy's registration does not list.
-#[must_use]
-pub fn upstream_config(proxy: &Json, service_defaults: &Json, name: &str) -> Json {
-    let is_it = |upstream: &&Json| upstream["DestinationName"].as_str().is_some_and(|own| same_name(own, name));
-    let own = list(&proxy["Upstreams"]).iter().find(is_it).map_or(&Json::Null, |upstream| &upstream["Config"]);
-    let proxy = serde_json::json!({"Upstreams": [{"DestinationName": name, "Config": own}]});
-    merge_central_config(&proxy, service_defaults.as_object(), None)["Upstreams"][0]["Config"].clone()
 }
 
 #[cfg(test)]
@@ -195,7 +192,9 @@ mod tests {
             (extension("builtin/lua", false, json!({"Skript": "x"})), [true; 4]),
         ] {
             let blocks = |(program, is_http)| {
-                let enforcer = Enforcer { program, kind: CONNECT_PROXY, settings: &settings, mesh: &Json::Null };
+                let (proxy, service) = (decode(&settings).unwrap(), decode(&settings).unwrap());
+                let settings = &crate::merge_central_config(&proxy, &service, &crate::entry::ProxyDefaults::default());
+                let enforcer = Enforcer { program, kind: ServiceKind::ConnectProxy, settings, mesh: &Mesh::default() };
                 enforcer.blocks_callers(is_http).is_some()
             };
             let cases =

@@ -107,9 +107,9 @@ impl Unsupported {
 
 /// Returns the ignored fields that are set in an entry.
 pub(super) fn ignored(entry: &ConfigEntry) -> impl Iterator<Item = &'static Unsupported> {
-    let mut fields = entry.fields.clone();
+    let mut fields = entry.fields();
     fields.shift_remove("Meta");
-    let (kind, fields) = (entry.kind, Json::Object(fields));
+    let (kind, fields) = (entry.kind(), Json::Object(fields));
     let rows = UNSUPPORTED.iter().filter(move |row| row.kind == kind && row.handling == Ignored);
     rows.filter(move |row| has(&fields, &row.path.split('.').collect::<Vec<_>>()))
 }

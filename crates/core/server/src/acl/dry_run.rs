@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acl::{Authorizer, Level, Resource, Rules};
+use model::{AccessChange, AccessChanges, AffectedToken};
 use model::{AclToken, Json, Key};
-use serde_json::json;
 use state::{AclCommand, Command, View};
 
 use super::guard::{AclSettings, Policies};
@@ -18,7 +18,7 @@ type Names = BTreeMap<Resource, BTreeSet<String>>;
 
 /// Tokens on which a change has the same effect.
 struct Group {
-    tokens: Vec<Json>,
+    tokens: Vec<AffectedToken>,
     before: Vec<Rules>,
     after: Vec<Rules>,
 }
@@ -43,12 +43,12 @@ pub fn effect(view: &View, settings: &AclSettings, command: &AclCommand) -> Resu
             }
         };
         let description = new.or(old).map(|token| token.description.clone());
-        group.tokens.push(json!({"AccessorID": accessor, "Description": description}));
+        group.tokens.push(AffectedToken { accessor_id: accessor.to_string(), description });
     }
     let names = if groups.is_empty() { Names::new() } else { names(view) };
     let rendered = groups.into_values().map(|group| {
         let (rows, more) = group.changes(&names, settings);
-        json!({"Tokens": group.tokens, "Changes": rows, "More": more})
+        model::to_value(&AccessChanges { tokens: group.tokens, changes: rows, more })
     });
     Ok(rendered.collect())
 }
@@ -70,7 +70,7 @@ fn names(view: &View) -> Names {
 
 impl Group {
     /// Returns the changes, and the number of further ones.
-    fn changes(&self, names: &Names, settings: &AclSettings) -> (Vec<Json>, usize) {
+    fn changes(&self, names: &Names, settings: &AclSettings) -> (Vec<AccessChange>, usize) {
         let before = Authorizer::new(&self.before, settings.default);
         let after = Authorizer::new(&self.after, settings.default);
         let mut names = names.clone();
@@ -91,7 +91,8 @@ impl Group {
             }
             if rows.len() < DRY_RUN_ROWS_MAX {
                 let resource = if resource == Resource::Intention { "intention" } else { resource.as_str() };
-                rows.push(json!({"Resource": resource, "Name": name, "Before": old, "After": new}));
+                let [resource, name, before, after] = [resource, name, old, new].map(str::to_owned);
+                rows.push(AccessChange { resource, name, before, after });
             } else {
                 more += 1;
             }

@@ -8,8 +8,8 @@ use model::{
     AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken, Json, MANAGEMENT_POLICY_ID, TemplatedPolicy,
     Token, to_json,
 };
+use model::{AclExplanation, LegacyAclToken, ListedPolicy};
 use serde::Serialize;
-use serde_json::json;
 use state::{Source, Table, View};
 
 use super::guard::Caller;
@@ -195,24 +195,26 @@ fn expanded_token(view: &View, token: &AclToken) -> Result<Json, RequestError> {
     let links = token.policies.iter().chain(roles.iter().flat_map(|role| &role.policies));
     let ids: BTreeSet<&str> = links.map(|link| link.id.as_str()).collect();
     let policies: Vec<_> = ids.into_iter().filter_map(|id| view.acl_policy(id)).collect();
-    let mut rendered = show(token)?;
-    rendered["ExpandedPolicies"] = show(&policies)?;
-    rendered["ExpandedRoles"] = show(&roles)?;
-    Ok(rendered)
+    #[derive(serde::Serialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Expanded<'a> {
+        #[serde(flatten)]
+        token: &'a AclToken,
+        expanded_policies: Vec<&'a AclPolicy>,
+        expanded_roles: &'a [AclRole],
+    }
+    show(&Expanded {
+        token,
+        expanded_policies: policies.into_iter().map(AsRef::as_ref).collect(),
+        expanded_roles: &roles,
+    })
 }
 
 /// Returns a policy without its rules.
 fn listed_policy(policy: &AclPolicy) -> Result<Json, RequestError> {
-    let datacenters = if policy.datacenters.is_empty() { Json::Null } else { show(&policy.datacenters)? };
-    Ok(json!({
-        "ID": policy.id,
-        "Name": policy.name,
-        "Description": policy.description,
-        "Datacenters": datacenters,
-        "Hash": policy.hash,
-        "CreateIndex": policy.create_index,
-        "ModifyIndex": policy.modify_index,
-    }))
+    let AclPolicy { id, name, description, rules: _, datacenters, hash, create_index, modify_index } = policy.clone();
+    let datacenters = Some(datacenters).filter(|datacenters| !datacenters.is_empty());
+    show(&ListedPolicy { id, name, description, datacenters, hash, create_index, modify_index })
 }
 
 /// Returns an auth method. Its secrets are hidden unless the caller could replace them.
@@ -253,13 +255,13 @@ fn is_legacy(token: &AclToken) -> bool {
 }
 
 fn legacy(token: &AclToken) -> Json {
-    json!({
-        "ID": token.secret_id,
-        "Name": token.description,
-        "Type": if is_management(token) { "management" } else { "client" },
-        "Rules": token.rules,
-        "CreateIndex": token.create_index,
-        "ModifyIndex": token.modify_index,
+    model::to_value(&LegacyAclToken {
+        id: token.secret_id.clone(),
+        name: token.description.clone(),
+        kind: if is_management(token) { "management" } else { "client" }.to_owned(),
+        rules: token.rules.clone(),
+        create_index: token.create_index,
+        modify_index: token.modify_index,
     })
 }
 
@@ -279,13 +281,13 @@ fn explain(caller: &Caller, resource: &str, name: &str, level: &str) -> Result<J
     };
     let (decision, policy) = caller.explain(wanted, name, level);
     let minimal = (!decision.allowed).then(|| acl::minimal_rule(wanted, name, level));
-    Ok(json!({
-        "Allowed": decision.allowed,
-        "Rule": decision.rule,
-        "Policy": policy,
-        "MinimalRule": minimal,
-        "AccessorID": caller.token().map(|token| token.accessor_id.clone()),
-    }))
+    show(&AclExplanation {
+        allowed: decision.allowed,
+        rule: decision.rule,
+        policy: policy.map(str::to_owned),
+        minimal_rule: minimal,
+        accessor_id: caller.token().map(|token| token.accessor_id.clone()),
+    })
 }
 
 impl AclResponse {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use acl::{NAME_VARIABLE, Template};
+use model::PolicyTemplate;
 use model::{AclPolicy, Json, TemplatedPolicy, hex};
-use serde_json::json;
 
 use super::failed;
 use super::write::{fingerprint, is_identity};
@@ -50,11 +50,11 @@ pub(super) fn check(policies: &mut Vec<TemplatedPolicy>, is_local: bool) -> Resu
 
 /// Returns a template in the format of the API.
 fn to_api(template: Template) -> Json {
-    json!({
-        "TemplateName": template.name(),
-        "Schema": template.schema(),
-        "Template": template.rules(NAME_VARIABLE),
-        "Description": template.description(),
+    model::to_value(&PolicyTemplate {
+        template_name: template.name().to_owned(),
+        schema: template.schema().to_owned(),
+        template: template.rules(NAME_VARIABLE),
+        description: template.description().to_owned(),
     })
 }
 
@@ -80,7 +80,7 @@ pub(super) fn show_variables(rendered: &mut Json) {
 pub(super) fn list() -> Json {
     let all: BTreeMap<&str, Json> =
         Template::ALL.into_iter().map(|template| (template.name(), to_api(template))).collect();
-    json!(all)
+    model::to_value(&all)
 }
 
 /// Returns the template with this name; `None` if it does not exist.

@@ -133,7 +133,8 @@ pub fn finish(view: &View, subject: &Subject) -> Result<Json, RequestError> {
             else {
                 return Err(not_found());
             };
-            let mut rendered = serde_json::Map::from_iter([("ID".to_owned(), token["SecretID"].clone())]);
+            let mut rendered =
+                serde_json::Map::from_iter(token.get("SecretID").map(|id| ("ID".to_owned(), id.clone())));
             rendered.extend(token.as_object().cloned().unwrap_or_default());
             return Ok(Json::Object(rendered));
         }
@@ -141,7 +142,7 @@ pub fn finish(view: &View, subject: &Subject) -> Result<Json, RequestError> {
         Subject::Role(id) => AclQuery::Role { id: id.clone() },
         Subject::BindingRule(id) => AclQuery::BindingRule { id: id.clone() },
         Subject::AuthMethod(name) => AclQuery::AuthMethod { name: name.clone() },
-        Subject::Secret(secret) => return Ok(serde_json::json!({"ID": secret})),
+        Subject::Secret(secret) => return Ok(Json::from_iter([("ID", secret.secret())])),
         Subject::DeletedNames => return Ok(Json::Bool(true)),
     };
     match query::evaluate(view, &everything, &query)? {

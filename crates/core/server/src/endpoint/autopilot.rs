@@ -43,12 +43,12 @@ pub fn usage(view: &View) -> ServiceUsage {
         let service = &instance.service;
         usage.service_instances += 1;
         names.insert(service.service.to_lowercase());
-        let is_native = service.connect["Native"] == true;
+        let is_native = service.is_native();
         if is_native {
             *usage.connect_service_instances.entry("connect-native".to_owned()).or_default() += 1;
         }
         if !service.kind.is_empty() {
-            *usage.connect_service_instances.entry(service.kind.clone()).or_default() += 1;
+            *usage.connect_service_instances.entry(service.kind.to_string()).or_default() += 1;
         } else if service.service != SERVERS.into() {
             usage.billable_service_instances += 1;
         }

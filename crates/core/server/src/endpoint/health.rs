@@ -82,5 +82,5 @@ pub(super) fn checks_in_state(view: &View, state: &str, rows: &Rows<'_>) -> Answ
     if state == "any" {
         return rows.collect(view, view.checks());
     }
-    rows.collect(view, view.checks_in(state).filter(|check| check.status == state))
+    rows.collect(view, view.checks_in(state).filter(|check| check.status.as_str() == state))
 }

@@ -71,7 +71,7 @@ pub(super) fn rows(view: &View, peer: &str, query: &Query, filter: Option<&Filte
         Query::ServiceChecks { service, .. } => checks(plain(service), filter, |_| true),
         Query::NodeChecks { node } => checks(all(view, peer, no_meta), filter, |check| is_on(&check.node, node)),
         Query::ChecksInState { state, meta, .. } => {
-            checks(all(view, peer, meta), filter, |check| state == "any" || check.status == *state)
+            checks(all(view, peer, meta), filter, |check| state == "any" || check.status.as_str() == state)
         }
         Query::NodeServices { node } => {
             let found: Vec<_> = all(view, peer, no_meta).filter(|it| is_on(&it.node.node, node)).collect();

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use filter::Filter;
-use model::{GatewayLink, HealthCheck, INGRESS_GATEWAY, Json, Node, NodeService};
+use model::{GatewayLink, HealthCheck, Json, Node, NodeService, ServiceKind};
 use serde::Serialize;
 use state::{Instance, View};
 
@@ -98,7 +98,7 @@ fn gateway_services<'a>(view: &'a View, caller: &Caller, links: &'a [GatewayLink
             seen.for_each(|instance| summary.add(instance));
             summary
         });
-        if link.gateway_kind == INGRESS_GATEWAY {
+        if link.gateway_kind == ServiceKind::IngressGateway {
             let own = link.hosts.iter().map(|host| format!("{host}:{}", link.port));
             let named = link.hosts.is_empty().then(|| format!("{name}.{zone}:{}", link.port));
             summary.gateway_config.addresses.extend(own.chain(named));
@@ -110,7 +110,7 @@ fn gateway_services<'a>(view: &'a View, caller: &Caller, links: &'a [GatewayLink
 impl<'a> Summary<'a> {
     fn add(&mut self, instance: &'a Instance) {
         let service = &*instance.service;
-        self.kind = &service.kind;
+        self.kind = service.kind.as_str();
         self.nodes.get_or_insert_default().push(&instance.node.node);
         self.instance_count += 1;
         if !service.tags.is_empty() {

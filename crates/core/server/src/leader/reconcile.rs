@@ -126,7 +126,7 @@ fn register_alive(view: &View, member: &AgentMember, datacenter: &str) -> Option
         node.filter(|_| is_node_right).map_or_else(|| NodeName::from(member.name.as_str()), |node| node.node.clone());
     let is_alive = view
         .check(&member.name, SERF_CHECK_ID)
-        .is_some_and(|check| check.status == Status::Passing.as_str() && check.output == ALIVE);
+        .is_some_and(|check| check.status.as_str() == Status::Passing.as_str() && check.output == ALIVE);
     if is_node_right && is_service_right && is_alive {
         return None;
     }
@@ -178,7 +178,7 @@ fn serf_check(node: &NodeName, status: Status, output: &str) -> HealthCheck {
         node: node.clone(),
         check_id: CheckId::new(SERF_CHECK_ID),
         name: SERF_CHECK_NAME.to_owned(),
-        status: status.as_str().to_owned(),
+        status: status.into(),
         output: output.to_owned(),
         ..HealthCheck::default()
     }

@@ -3,12 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Json, LocalityPolicy, ServiceName, WILDCARD, parse_nanos};
-use serde_json::json;
+use model::entry::{
+    Failover, FailoverPolicy, FailoverTarget, HttpMatch, LoadBalancer, LocalityPreference, ProxyDefaults, Redirect,
+    Route, RouteDestination, RouteMatch, SamenessGroup, ServiceDefaults, ServiceResolver, ServiceRouter,
+    ServiceSplitter, Split, Subset, TrafficChanges, is_http,
+};
+use model::{DEFAULT_NAMESPACE, ServiceName, TextMap, WILDCARD};
 
-use super::graph::{Entries, text};
+use super::graph::Entries;
 use crate::limits::{CHAIN_DEPTH_MAX, CHAIN_REDIRECTS_MAX, CHAIN_SPLITS_MAX};
 use crate::request::mesh::Overrides;
+use crate::request::{RequestError, failure};
 
 /// Default connection timeout in nanoseconds.
 const CONNECT_TIMEOUT_DEFAULT: i64 = 5_000_000_000;
@@ -21,8 +26,8 @@ const DEFAULT_PARTITION: &str = "default";
 pub(super) struct Chain {
     pub(super) service: String,
     pub(super) datacenter: String,
-    /// Metadata from the service defaults; `null` if there is none.
-    pub(super) meta: Json,
+    /// Metadata from the service defaults.
+    pub(super) meta: TextMap,
     pub(super) protocol: String,
     pub(super) start: String,
     pub(super) nodes: BTreeMap<String, Node>,
@@ -35,9 +40,9 @@ pub(super) struct Chain {
 #[derive(Clone, Debug)]
 pub(super) enum Node {
     /// Routes, each with its next node.
-    Router(Vec<(Json, String)>),
+    Router(Vec<(Route, String)>),
     /// Weights in hundredths of a percent, each with its next node and its changes of headers.
-    Splitter(Vec<(i64, String, Json)>),
+    Splitter(Vec<(i64, String, TrafficChanges)>),
     /// Target with its failover targets.
     Resolver(Box<Resolver>),
 }
@@ -50,10 +55,10 @@ pub(super) struct Resolver {
     pub(super) request_timeout: String,
     pub(super) target: String,
     pub(super) failover: Vec<String>,
-    /// Failover policy; `null` selects the targets in order.
-    pub(super) failover_policy: Json,
-    /// Load balancing policy; `null` for the default.
-    pub(super) load_balancer: Json,
+    /// Failover policy; `None` selects the targets in order.
+    pub(super) failover_policy: Option<FailoverPolicy>,
+    /// Load balancing policy; `None` for the default.
+    pub(super) load_balancer: Option<LoadBalancer>,
 }
 
 /// Instances to which requests are sent.
@@ -67,9 +72,9 @@ pub(super) struct Target {
     pub(super) peer: String,
     pub(super) connect_timeout: i64,
     pub(super) mesh_gateway: String,
-    pub(super) subset_definition: Json,
+    pub(super) subset_definition: Subset,
     pub(super) external_sni: String,
-    pub(super) locality: Option<LocalityPolicy>,
+    pub(super) locality: Option<LocalityPreference>,
 }
 
 impl Target {
@@ -91,7 +96,7 @@ pub(super) fn compile(
     datacenter: &str,
     own_datacenter: &str,
     overrides: &Overrides,
-) -> Result<Chain, String> {
+) -> Result<Chain, RequestError> {
     let mut compiler = Compiler {
         entries,
         service: service.to_string(),
@@ -115,15 +120,15 @@ pub(super) fn compile(
         compiler.customized.protocol.clone_from(&overrides.protocol);
         protocol.clone_from(&overrides.protocol);
     }
-    if compiler.is_advanced && !is_http_like(&protocol) {
-        return Err(format!(
+    if compiler.is_advanced && !is_http(&protocol) {
+        return Err(failure!(
             "discovery chain \"{service}\" uses a protocol \"{protocol}\" that does not permit advanced routing or \
              splitting behavior"
         ));
     }
-    let defaults = entries.get(EntryKind::ServiceDefaults, &compiler.service);
+    let defaults = entries.fields::<ServiceDefaults>(&compiler.service);
     Ok(Chain {
-        meta: defaults.and_then(|defaults| defaults.fields.get("Meta")).cloned().unwrap_or_default(),
+        meta: defaults.map(|defaults| defaults.meta.clone()).unwrap_or_default(),
         service: compiler.service,
         datacenter: compiler.datacenter,
         protocol,
@@ -141,14 +146,10 @@ fn share(weight: i64, part: i64) -> i64 {
     i64::try_from(exact).unwrap_or(if exact < 0 { i64::MIN } else { i64::MAX })
 }
 
-/// Returns the failover rule of a target's subset, or else the one for all subsets; `null` if there is none.
-fn failover_rule<'r>(target: &Target, failover: &'r Json) -> &'r Json {
-    let own = failover.get(&target.subset).filter(|_| !target.subset.is_empty());
-    own.or_else(|| failover.get(WILDCARD)).unwrap_or(&Json::Null)
-}
-
-fn is_http_like(protocol: &str) -> bool {
-    matches!(protocol, "http" | "http2" | "grpc")
+/// Returns the failover rule of a target's subset, or else the one for all subsets.
+fn failover_rule<'r>(target: &Target, resolver: &'r ServiceResolver) -> Option<&'r Failover> {
+    let own = resolver.failover.get(&target.subset).filter(|_| !target.subset.is_empty());
+    own.or_else(|| resolver.failover.get(WILDCARD))
 }
 
 struct Compiler<'a> {
@@ -169,7 +170,7 @@ struct Compiler<'a> {
 impl Compiler<'_> {
     /// Returns whether routing and splitting are possible. An override with a protocol other than HTTP disables them.
     fn may_route(&self) -> bool {
-        self.overrides.protocol.is_empty() || is_http_like(&self.overrides.protocol)
+        self.overrides.protocol.is_empty() || is_http(&self.overrides.protocol)
     }
 
     fn target(&self, service: &str, subset: &str) -> Target {
@@ -183,21 +184,22 @@ impl Compiler<'_> {
     }
 
     /// Returns the target of a redirect or failover rule. Omitted fields are taken from the original target.
-    fn rewritten(&mut self, target: &Target, rule: &Json, datacenter: &str) -> Target {
+    fn rewritten(&mut self, target: &Target, rule: &Redirect) -> Target {
+        // `protection::support` lists the sameness group of a redirect.
+        let Redirect { service, service_subset: subset, namespace, datacenter, peer, sameness_group: _ } = rule;
         let mut target = Target {
             service: target.service.clone(),
             subset: target.subset.clone(),
             namespace: target.namespace.clone(),
             datacenter: target.datacenter.clone(),
-            peer: text(rule, "Peer").to_owned(),
+            peer: peer.clone(),
             ..Target::default()
         };
         if !target.peer.is_empty() {
             // Subsets are defined by the other cluster.
             target.subset.clear();
         }
-        let (service, subset, namespace) =
-            (self.spelled(text(rule, "Service")), text(rule, "ServiceSubset"), text(rule, "Namespace"));
+        let service = self.spelled(service);
         if !service.is_empty() && service != target.service {
             target.service = service;
             // A subset is only defined for its own service.
@@ -220,16 +222,16 @@ impl Compiler<'_> {
         self.spellings.entry(service.to_ascii_lowercase()).or_insert_with(|| service.to_owned()).clone()
     }
 
-    fn assemble(&mut self) -> Result<String, String> {
+    fn assemble(&mut self) -> Result<String, RequestError> {
         let own = self.spelled(&self.service.clone());
-        let router = self.entries.get(EntryKind::ServiceRouter, &own).filter(|_| self.may_route()).cloned();
+        let router = self.entries.fields::<ServiceRouter>(&own).filter(|_| self.may_route());
         let Some(router) = router else { return self.splitter_or_resolver(&own) };
         self.is_advanced = true;
         self.record_protocol(&own)?;
         let mut routes = Vec::new();
-        for route in router.fields.get("Routes").and_then(Json::as_array).into_iter().flatten() {
-            let destination = route.get("Destination").unwrap_or(&Json::Null);
-            let (service, subset) = (text(destination, "Service"), text(destination, "ServiceSubset"));
+        for route in &router.routes {
+            let (service, subset) =
+                route.destination.as_ref().map_or(("", ""), |it| (it.service.as_str(), it.service_subset.as_str()));
             let service = if service.is_empty() { own.clone() } else { self.spelled(service) };
             let next = if subset.is_empty() {
                 self.splitter_or_resolver(&service)?
@@ -239,10 +241,13 @@ impl Compiler<'_> {
             };
             routes.push((route.clone(), next));
         }
-        let rest = json!({
-            "Match": {"HTTP": {"PathPrefix": "/"}},
-            "Destination": {"Service": own, "Namespace": DEFAULT_NAMESPACE},
-        });
+        let http = Some(HttpMatch { path_prefix: "/".to_owned(), ..HttpMatch::default() });
+        let destination = RouteDestination {
+            service: own.clone(),
+            namespace: DEFAULT_NAMESPACE.to_owned(),
+            ..RouteDestination::default()
+        };
+        let rest = Route { condition: Some(RouteMatch { http }), destination: Some(destination) };
         let next = self.splitter_or_resolver(&own)?;
         routes.push((rest, next));
         let key = format!("router:{own}.{DEFAULT_NAMESPACE}.{DEFAULT_PARTITION}");
@@ -250,7 +255,7 @@ impl Compiler<'_> {
         Ok(key)
     }
 
-    fn splitter_or_resolver(&mut self, service: &str) -> Result<String, String> {
+    fn splitter_or_resolver(&mut self, service: &str) -> Result<String, RequestError> {
         if let Some(splitter) = self.splitter(service, 1)? {
             return Ok(splitter);
         }
@@ -260,12 +265,12 @@ impl Compiler<'_> {
 
     /// Returns the splitter of a service, if it has one. `depth` is the number of consecutive splitters, including this
     /// one.
-    fn splitter(&mut self, service: &str, depth: usize) -> Result<Option<String>, String> {
+    fn splitter(&mut self, service: &str, depth: usize) -> Result<Option<String>, RequestError> {
         let key = format!("splitter:{service}.{DEFAULT_NAMESPACE}.{DEFAULT_PARTITION}");
         if self.nodes.contains_key(&key) {
             return Ok(Some(key));
         }
-        let entry = self.entries.get(EntryKind::ServiceSplitter, service).filter(|_| self.may_route()).cloned();
+        let entry = self.entries.fields::<ServiceSplitter>(service).filter(|_| self.may_route());
         let Some(entry) = entry else { return Ok(None) };
         if depth > CHAIN_DEPTH_MAX {
             return Err(self.too_large(&format!("has more than {CHAIN_DEPTH_MAX} splitters one behind the other")));
@@ -274,12 +279,18 @@ impl Compiler<'_> {
         // Inserted before its splits are compiled, so that a cycle ends here. Cycles are rejected later.
         self.nodes.insert(key.clone(), Node::Splitter(Vec::new()));
         let mut splits = Vec::new();
-        for split in entry.fields.get("Splits").and_then(Json::as_array).into_iter().flatten() {
-            let weight = split.get("Weight").and_then(Json::as_f64).unwrap_or(0.0);
-            let weight = (weight * 100.0).round() as i64;
-            let other = text(split, "Service");
+        for split in &entry.splits {
+            let Split {
+                weight,
+                service: other,
+                service_subset: subset,
+                namespace: _,
+                request_headers,
+                response_headers,
+            } = split;
+            let weight = (weight.0 * 100.0).round() as i64;
             let other = if other.is_empty() { service.to_owned() } else { self.spelled(other) };
-            let subset = text(split, "ServiceSubset");
+
             // A split with a subset does not use the splitter of the other service.
             let nested = if other == service || !subset.is_empty() { None } else { self.splitter(&other, depth + 1)? };
             let next = match nested {
@@ -289,53 +300,58 @@ impl Compiler<'_> {
                     self.resolver(target, false)?
                 }
             };
-            splits.push((weight, next, model::merge_header_changes(split, &Json::Null)));
+            splits.push((weight, next, TrafficChanges::new(request_headers.as_ref(), response_headers.as_ref())));
         }
         self.nodes.insert(key.clone(), Node::Splitter(splits));
         Ok(Some(key))
     }
 
-    fn too_large(&self, reason: &str) -> String {
-        format!("discovery chain \"{}\" {reason}; use fewer", self.service)
+    fn too_large(&self, reason: &str) -> RequestError {
+        failure!("discovery chain \"{}\" {reason}; use fewer", self.service)
     }
 
     /// Checks that all services in the chain use the same protocol.
-    fn record_protocol(&mut self, service: &str) -> Result<(), String> {
+    fn record_protocol(&mut self, service: &str) -> Result<(), RequestError> {
         let protocol = self.entries.protocol(service);
         if self.protocol.is_empty() {
             self.protocol = protocol;
         } else if self.protocol != protocol {
-            return Err(format!(
+            return Err(failure!(
                 "discovery chain \"{}\" uses inconsistent protocols; service \"{service}\" has \"{protocol}\" which is \
                  not \"{}\"",
-                self.service, self.protocol
+                self.service,
+                self.protocol
             ));
         }
         Ok(())
     }
 
-    fn resolver(&mut self, mut target: Target, is_failover: bool) -> Result<String, String> {
+    fn resolver(&mut self, mut target: Target, is_failover: bool) -> Result<String, RequestError> {
+        let plain = ServiceResolver::default();
         let mut history: Vec<String> = Vec::new();
         loop {
             let key = format!("resolver:{}", target.id());
             if !target.peer.is_empty() {
                 // Local config entries do not apply to services of another cluster.
-                target.subset_definition = json!({});
-                return if self.nodes.contains_key(&key) { Ok(key) } else { self.insert_resolver(None, target, true) };
+
+                return if self.nodes.contains_key(&key) {
+                    Ok(key)
+                } else {
+                    self.insert_resolver(&plain, target, true)
+                };
             }
             self.record_protocol(&target.service)?;
             if self.nodes.contains_key(&key) {
                 return Ok(key);
             }
-            let entry = self.entries.get(EntryKind::ServiceResolver, &target.service).cloned();
-            let field = |name: &str| entry.as_ref().and_then(|entry| entry.fields.get(name));
-            if let Some(redirect) = field("Redirect") {
-                let next = self.rewritten(&target, redirect, text(redirect, "Datacenter"));
+            let entry = self.entries.fields(&target.service).unwrap_or(&plain);
+            if let Some(redirect) = &entry.redirect {
+                let next = self.rewritten(&target, redirect);
                 if next.id() != target.id() {
                     history.push(target.id());
                     if history.contains(&next.id()) {
                         history.push(next.id());
-                        return Err(format!("detected circular resolver redirect: [{}]", history.join(" -> ")));
+                        return Err(failure!("detected circular resolver redirect: [{}]", history.join(" -> ")));
                     }
                     if history.len() > CHAIN_REDIRECTS_MAX {
                         let reason = format!("is redirected more than {CHAIN_REDIRECTS_MAX} times");
@@ -345,29 +361,28 @@ impl Compiler<'_> {
                     continue;
                 }
             }
-            let default = entry.as_ref().map(|entry| entry.text("DefaultSubset")).unwrap_or_default();
+            let default = &entry.default_subset;
             if target.subset.is_empty() && !default.is_empty() {
                 default.clone_into(&mut target.subset);
                 continue;
             }
-            let definition = field("Subsets").and_then(|subsets| subsets.get(&target.subset));
+            let definition = entry.subsets.get(&target.subset);
             if !target.subset.is_empty() && definition.is_none() {
                 let (service, subset) = (&target.service, &target.subset);
-                return Err(format!("service \"{service}\" does not have a subset named \"{subset}\""));
+                return Err(failure!("service \"{service}\" does not have a subset named \"{subset}\""));
             }
-            target.subset_definition = definition.cloned().unwrap_or_else(|| json!({}));
-            return self.insert_resolver(entry.as_ref(), target, is_failover);
+            target.subset_definition = definition.cloned().unwrap_or_default();
+            return self.insert_resolver(entry, target, is_failover);
         }
     }
 
     fn insert_resolver(
         &mut self,
-        entry: Option<&ConfigEntry>,
+        entry: &ServiceResolver,
         mut target: Target,
         is_failover: bool,
-    ) -> Result<String, String> {
-        let given = entry.map(|entry| entry.text("ConnectTimeout")).unwrap_or_default();
-        let given = parse_nanos(given).ok().filter(|nanos| *nanos > 0);
+    ) -> Result<String, RequestError> {
+        let given = Some(entry.connect_timeout.0).filter(|nanos| *nanos > 0);
         let mut connect_timeout = given.unwrap_or(CONNECT_TIMEOUT_DEFAULT);
         let wanted = self.overrides.connect_timeout;
         if wanted > 0 && wanted != connect_timeout {
@@ -376,56 +391,60 @@ impl Compiler<'_> {
         }
         target.connect_timeout = connect_timeout;
         self.add_defaults(&mut target);
-        let mut entries = entry.into_iter().chain(self.entries.get(EntryKind::ProxyDefaults, "global"));
-        target.locality = entries.find_map(|entry| LocalityPolicy::read(entry.fields.get(LocalityPolicy::FIELD)));
+        let global = self.entries.fields::<ProxyDefaults>("global").and_then(|it| it.prioritize_by_locality.as_ref());
+        target.locality = entry.prioritize_by_locality.iter().chain(global).find(|it| it.mode.is_some()).cloned();
         let key = format!("resolver:{}", target.id());
-        let field = |name: &str| entry.and_then(|entry| entry.fields.get(name)).cloned().unwrap_or_default();
-        let is_plain = entry.is_none_or(|entry| entry.fields.keys().all(|field| field == "Meta"));
+        let is_plain = *entry == ServiceResolver { meta: entry.meta.clone(), ..ServiceResolver::default() };
         let mut resolver = Resolver {
             is_default: is_plain && target.peer.is_empty(),
             connect_timeout,
-            request_timeout: entry.map(|entry| entry.text("RequestTimeout").to_owned()).unwrap_or_default(),
+            request_timeout: entry.request_timeout.given().unwrap_or_default(),
             target: target.id(),
             failover: Vec::new(),
-            failover_policy: Json::Null,
-            load_balancer: field("LoadBalancer"),
+            failover_policy: None,
+            load_balancer: entry.load_balancer.clone(),
         };
         self.targets.insert(target.id(), target.clone());
         self.nodes.insert(key.clone(), Node::Resolver(Box::new(resolver.clone())));
-        let failover = entry.and_then(|entry| entry.fields.get("Failover"));
-        if let Some(failover) = failover.filter(|_| !is_failover) {
-            let rule = failover_rule(&target, failover);
-            resolver.failover_policy = rule.get("Policy").cloned().unwrap_or_default();
+        if let Some(rule) = failover_rule(&target, entry).filter(|_| !is_failover) {
+            resolver.failover_policy.clone_from(&rule.policy);
             resolver.failover = self.failover(&target, rule)?;
             self.nodes.insert(key.clone(), Node::Resolver(Box::new(resolver)));
         }
         Ok(key)
     }
 
-    /// Returns the targets of a failover rule, each with its own rule and datacenter.
-    fn failover_targets<'r>(&self, rule: &'r Json) -> Vec<(std::borrow::Cow<'r, Json>, &'r str)> {
-        use std::borrow::Cow;
-        let list = |value: &'r Json, field: &str| value.get(field).and_then(Json::as_array).into_iter().flatten();
-        let group = text(rule, "SamenessGroup");
-        if let Some(group) = self.entries.get(EntryKind::SamenessGroup, group).filter(|_| !group.is_empty()) {
-            let members = group.fields.get("Members").and_then(Json::as_array).into_iter().flatten();
-            let peers = members.map(|member| text(member, "Peer")).filter(|peer| !peer.is_empty());
-            return peers.map(|peer| (Cow::Owned(json!({"Peer": peer})), "")).collect();
+    /// Returns the targets of a failover rule.
+    fn failover_targets(&self, rule: &Failover) -> Vec<Redirect> {
+        let Failover { service, service_subset, namespace, datacenters, targets, policy: _, sameness_group } =
+            rule.clone();
+        if let Some(group) =
+            self.entries.fields::<SamenessGroup>(&sameness_group).filter(|_| !sameness_group.is_empty())
+        {
+            let peers = group.members.iter().map(|member| member.peer.clone()).filter(|peer| !peer.is_empty());
+            return peers.map(|peer| Redirect { peer, ..Redirect::default() }).collect();
         }
-        let targets: Vec<_> =
-            list(rule, "Targets").map(|target| (Cow::Borrowed(target), text(target, "Datacenter"))).collect();
-        if !targets.is_empty() || rule.is_null() {
-            return targets;
+        if !targets.is_empty() {
+            let listed = |FailoverTarget { service, service_subset, datacenter, peer }| Redirect {
+                service,
+                service_subset,
+                datacenter,
+                peer,
+                ..Redirect::default()
+            };
+            return targets.into_iter().map(listed).collect();
         }
-        let datacenters: Vec<_> =
-            list(rule, "Datacenters").filter_map(Json::as_str).map(|name| (Cow::Borrowed(rule), name)).collect();
-        if datacenters.is_empty() { vec![(Cow::Borrowed(rule), "")] } else { datacenters }
+        let here = Redirect { service, service_subset, namespace, ..Redirect::default() };
+        if datacenters.is_empty() {
+            return vec![here];
+        }
+        datacenters.into_iter().map(|datacenter| Redirect { datacenter, ..here.clone() }).collect()
     }
 
-    fn failover(&mut self, target: &Target, rule: &Json) -> Result<Vec<String>, String> {
+    fn failover(&mut self, target: &Target, rule: &Failover) -> Result<Vec<String>, RequestError> {
         let mut found = Vec::new();
-        for (rule, datacenter) in self.failover_targets(rule) {
-            let other = self.rewritten(target, &rule, datacenter);
+        for rule in self.failover_targets(rule) {
+            let other = self.rewritten(target, &rule);
             if other.id() == target.id() {
                 continue;
             }
@@ -441,16 +460,15 @@ impl Compiler<'_> {
 
     /// Applies the service defaults and the proxy defaults to a target.
     fn add_defaults(&mut self, target: &mut Target) {
-        let own = self.entries.get(EntryKind::ServiceDefaults, &target.service);
-        target.external_sni = own.map(|own| own.text("ExternalSNI").to_owned()).unwrap_or_default();
+        let own = self.entries.fields::<ServiceDefaults>(&target.service);
+        target.external_sni = own.map(|own| own.external_sni.clone()).unwrap_or_default();
         if target.datacenter == self.own_datacenter && target.peer.is_empty() {
             // Local targets are reached without a gateway.
             return;
         }
-        target.mesh_gateway = self.entries.gateway_mode(EntryKind::ServiceDefaults, &target.service);
-        if target.mesh_gateway.is_empty() {
-            target.mesh_gateway = self.entries.gateway_mode(EntryKind::ProxyDefaults, "global");
-        }
+        let global = self.entries.fields::<ProxyDefaults>("global").map(|global| &global.mesh_gateway.mode);
+        let mut modes = own.map(|own| &own.mesh_gateway.mode).into_iter().chain(global);
+        target.mesh_gateway = modes.find(|mode| !mode.is_empty()).cloned().unwrap_or_default();
         let wanted = &self.overrides.mesh_gateway;
         if !wanted.is_empty() && *wanted != target.mesh_gateway {
             target.mesh_gateway.clone_from(wanted);
@@ -459,14 +477,14 @@ impl Compiler<'_> {
     }
 
     /// Returns an error if the graph has a cycle. `done` contains the visited nodes that do not lead to one.
-    fn reject_cycles(&self, at: &str, path: &mut Vec<String>, done: &mut BTreeSet<String>) -> Result<(), String> {
+    fn reject_cycles(&self, at: &str, path: &mut Vec<String>, done: &mut BTreeSet<String>) -> Result<(), RequestError> {
         if done.contains(at) {
             return Ok(());
         }
         let is_seen = path.iter().any(|seen| seen == at);
         path.push(at.to_owned());
         if is_seen {
-            return Err(format!("detected circular reference: [{}]", path.join(" -> ")));
+            return Err(failure!("detected circular reference: [{}]", path.join(" -> ")));
         }
         for next in self.nexts(at) {
             self.reject_cycles(&next, path, done)?;
@@ -484,7 +502,7 @@ impl Compiler<'_> {
     }
 
     /// Replaces splits that lead to another splitter with the splits of that splitter, multiplying the weights.
-    fn flatten_splitters(&mut self) -> Result<(), String> {
+    fn flatten_splitters(&mut self) -> Result<(), RequestError> {
         let keys: Vec<String> = self.nodes.keys().cloned().collect();
         for key in keys {
             while let Some(Node::Splitter(splits)) = self.nodes.get(&key) {
@@ -493,9 +511,11 @@ impl Compiler<'_> {
                 for (weight, next, headers) in splits {
                     if let Some(Node::Splitter(inner)) = self.nodes.get(next) {
                         is_nested = true;
-                        flat.extend(inner.iter().map(|(part, next, own)| {
-                            (share(*weight, *part), next.clone(), model::merge_header_changes(headers, own))
-                        }));
+                        flat.extend(
+                            inner.iter().map(|(part, next, own)| {
+                                (share(*weight, *part), next.clone(), headers.clone().then(own))
+                            }),
+                        );
                     } else {
                         flat.push((*weight, next.clone(), headers.clone()));
                     }

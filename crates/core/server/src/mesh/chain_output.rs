@@ -1,85 +1,66 @@
 //! Conversion of a compiled chain to the format of `/v1/discovery-chain`.
 
-use std::time::Duration;
+use model::{
+    ChainFailover, ChainNode, ChainResolver, ChainRoute, ChainSplit, ChainTarget, DEFAULT_NAMESPACE, Decimal,
+    DiscoveryChain, MeshGatewayConfig, Nanos,
+};
 
-use model::{DEFAULT_NAMESPACE, Json, format_duration};
-use serde_json::{Map, json};
-
-use super::chain::{Chain, Node, Target};
+use super::chain::{Chain, Node, Resolver, Target};
 use crate::request::mesh::Overrides;
 
 /// Returns the `Chain` object of the response.
-pub(super) fn document(chain: Chain, trust_domain: &str) -> Json {
-    let mut rendered = Map::new();
-    rendered.insert("ServiceName".to_owned(), chain.service.into());
-    rendered.insert("Namespace".to_owned(), DEFAULT_NAMESPACE.into());
-    rendered.insert("Datacenter".to_owned(), chain.datacenter.into());
-    if chain.customized != Overrides::default() {
-        rendered.insert("CustomizationHash".to_owned(), customization_hash(&chain.customized).into());
+pub(super) fn document(chain: Chain, trust_domain: &str) -> DiscoveryChain {
+    let Chain { service, datacenter, meta, protocol, start, nodes, targets, customized } = chain;
+    let is_customized = customized != Overrides::default();
+    DiscoveryChain {
+        service_name: service,
+        namespace: DEFAULT_NAMESPACE.to_owned(),
+        datacenter,
+        customization_hash: if is_customized { customization_hash(&customized) } else { String::new() },
+        default: matches!(nodes.get(&start), Some(Node::Resolver(resolver)) if resolver.is_default),
+        protocol,
+        service_meta: meta,
+        start_node: start,
+        nodes: nodes.into_iter().map(|(key, it)| (key.clone(), node(&key, it))).collect(),
+        targets: targets.into_iter().map(|(id, it)| (id, target(it, trust_domain))).collect(),
     }
-    let is_default = matches!(chain.nodes.get(&chain.start), Some(Node::Resolver(resolver)) if resolver.is_default);
-    if is_default {
-        rendered.insert("Default".to_owned(), true.into());
-    }
-    rendered.insert("Protocol".to_owned(), chain.protocol.into());
-    if !chain.meta.is_null() {
-        rendered.insert("ServiceMeta".to_owned(), chain.meta);
-    }
-    rendered.insert("StartNode".to_owned(), chain.start.into());
-    let nodes = chain.nodes.iter().map(|(key, rendered)| (key.clone(), node(key, rendered)));
-    rendered.insert("Nodes".to_owned(), Json::Object(nodes.collect()));
-    let targets = chain.targets.iter().map(|(id, rendered)| (id.clone(), target(id, rendered, trust_domain)));
-    rendered.insert("Targets".to_owned(), Json::Object(targets.collect()));
-    Json::Object(rendered)
 }
 
-fn node(key: &str, node: &Node) -> Json {
-    let name = key.split_once(':').map_or(key, |(_, name)| name);
+fn node(key: &str, node: Node) -> ChainNode {
+    let (kind, name) = key.split_once(':').unwrap_or_default();
+    let mut found = ChainNode { kind: kind.to_owned(), name: name.to_owned(), ..ChainNode::default() };
     match node {
         Node::Router(routes) => {
-            let route = |(definition, next): &(Json, String)| json!({"Definition": definition, "NextNode": next});
-            json!({"Type": "router", "Name": name, "Routes": routes.iter().map(route).collect::<Vec<_>>()})
+            let route = |(definition, next_node)| ChainRoute { definition, next_node };
+            found.routes = Some(routes.into_iter().map(route).collect());
         }
         Node::Splitter(splits) => {
-            let split = |(weight, next, headers): &(i64, String, Json)| match headers {
-                Json::Null => json!({"Weight": percent(*weight), "NextNode": next}),
-                headers => json!({"Definition": headers, "Weight": percent(*weight), "NextNode": next}),
+            let split = |(hundredths, next_node, definition)| ChainSplit {
+                definition,
+                weight: Decimal(hundredths as f64 / 100.0),
+                next_node,
             };
-            json!({"Type": "splitter", "Name": name, "Splits": splits.iter().map(split).collect::<Vec<_>>()})
+            found.splits = Some(splits.into_iter().map(split).collect());
         }
         Node::Resolver(resolver) => {
-            let mut rendered = Map::new();
-            rendered.insert("ConnectTimeout".to_owned(), duration(resolver.connect_timeout));
-            if !resolver.request_timeout.is_empty() {
-                rendered.insert("RequestTimeout".to_owned(), resolver.request_timeout.clone().into());
-            }
-            if resolver.is_default {
-                rendered.insert("Default".to_owned(), true.into());
-            }
-            rendered.insert("Target".to_owned(), resolver.target.clone().into());
-            if !resolver.failover.is_empty() {
-                let mut failover = json!({"Targets": resolver.failover});
-                if !resolver.failover_policy.is_null() {
-                    failover["Policy"] = resolver.failover_policy.clone();
-                }
-                rendered.insert("Failover".to_owned(), failover);
-            }
-            let mut node = json!({"Type": "resolver", "Name": name, "Resolver": rendered});
-            if !resolver.load_balancer.is_null() {
-                node["LoadBalancer"] = resolver.load_balancer.clone();
-            }
-            node
+            let Resolver {
+                is_default,
+                connect_timeout,
+                request_timeout,
+                target,
+                failover,
+                failover_policy,
+                load_balancer,
+            } = *resolver;
+            let failover =
+                (!failover.is_empty()).then_some(ChainFailover { targets: Some(failover), policy: failover_policy });
+            let connect_timeout = Nanos(connect_timeout).to_string();
+            found.resolver =
+                Some(ChainResolver { connect_timeout, request_timeout, default: is_default, target, failover });
+            found.load_balancer = load_balancer;
         }
     }
-}
-
-/// Converts hundredths of a percent to percent, as an integer if possible.
-fn percent(weight: i64) -> Json {
-    if weight % 100 == 0 { json!(weight / 100) } else { json!(weight as f64 / 100.0) }
-}
-
-fn duration(nanos: i64) -> Json {
-    format_duration(Duration::from_nanos(nanos.unsigned_abs())).into()
+    found
 }
 
 /// Returns the SNI for the target. For another cluster, it is part of the imported instances.
@@ -92,32 +73,35 @@ fn certificate_name(target: &Target, trust_domain: &str) -> String {
     }
 }
 
-fn target(id: &str, target: &Target, trust_domain: &str) -> Json {
-    let name = certificate_name(target, trust_domain);
-    let mut rendered = Map::new();
-    rendered.insert("ConnectTimeout".to_owned(), duration(target.connect_timeout));
-    rendered.insert("ID".to_owned(), id.into());
-    rendered.insert("Service".to_owned(), target.service.clone().into());
-    if !target.subset.is_empty() {
-        rendered.insert("ServiceSubset".to_owned(), target.subset.clone().into());
+fn target(target: Target, trust_domain: &str) -> ChainTarget {
+    let (id, name) = (target.id(), certificate_name(&target, trust_domain));
+    let Target {
+        service,
+        subset,
+        namespace,
+        datacenter,
+        peer,
+        connect_timeout,
+        mesh_gateway,
+        subset_definition,
+        external_sni,
+        locality,
+    } = target;
+    ChainTarget {
+        connect_timeout: Nanos(connect_timeout).to_string(),
+        id,
+        service,
+        service_subset: subset,
+        namespace,
+        datacenter: if peer.is_empty() { datacenter } else { String::new() },
+        peer,
+        mesh_gateway: MeshGatewayConfig { mode: mesh_gateway },
+        subset: subset_definition,
+        prioritize_by_locality: locality,
+        external: !external_sni.is_empty(),
+        sni: if external_sni.is_empty() { name.clone() } else { external_sni },
+        name,
     }
-    rendered.insert("Namespace".to_owned(), target.namespace.clone().into());
-    if target.peer.is_empty() {
-        rendered.insert("Datacenter".to_owned(), target.datacenter.clone().into());
-    } else {
-        rendered.insert("Peer".to_owned(), target.peer.clone().into());
-    }
-    let gateway = if target.mesh_gateway.is_empty() { json!({}) } else { json!({"Mode": target.mesh_gateway}) };
-    rendered.insert("MeshGateway".to_owned(), gateway);
-    rendered.insert("Subset".to_owned(), target.subset_definition.clone());
-    rendered.extend(target.locality.map(|policy| (model::LocalityPolicy::FIELD.to_owned(), json!(policy))));
-    if !target.external_sni.is_empty() {
-        rendered.insert("External".to_owned(), true.into());
-    }
-    let sni = if target.external_sni.is_empty() { &name } else { &target.external_sni };
-    rendered.insert("SNI".to_owned(), sni.clone().into());
-    rendered.insert("Name".to_owned(), name.into());
-    Json::Object(rendered)
 }
 
 /// Returns the first eight digits of Consul's hash of the overrides (a structural hash based on 64-bit FNV-1), so that

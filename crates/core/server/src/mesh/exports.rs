@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use filter::{Filter, Leaf, Row};
-use model::{EntryKind, Json, MeshPeer, Peering, WILDCARD};
+use model::entry::{Consumer, Export, ExportedServices};
+use model::{EntryKind, MeshPeer, Peering, WILDCARD};
 use serde::Serialize;
 use state::{Imported, View};
 
-use super::entry_rules::list;
-use super::graph::text;
 use super::sameness;
 use crate::limits::EXPORTED_SERVICES_MAX;
 
@@ -47,11 +46,9 @@ impl Row for ExportedService {
 #[must_use]
 pub fn exported_services(view: &View) -> Vec<ExportedService> {
     let mut found: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    let entry = view.config_entries_of(EntryKind::ExportedServices).next();
-    let services = entry.and_then(|entry| entry.fields.get("Services")).and_then(Json::as_array);
-    for service in services.into_iter().flatten() {
-        let peers: BTreeSet<String> = list(service, "Consumers").iter().flat_map(|it| peers_of(view, it)).collect();
-        let names = match text(service, "Name") {
+    for service in exports(view) {
+        let peers: BTreeSet<String> = service.consumers.iter().flat_map(|it| peers_of(view, it)).collect();
+        let names = match service.name.as_str() {
             WILDCARD => view.ordinary_services(),
             name => vec![name.to_owned()],
         };
@@ -90,21 +87,23 @@ pub(super) fn mesh_peers(view: &View, service: &str, may_read: impl Fn(&str) -> 
 
 /// Returns whether [`exported_services`] has a service for a peer, without listing all services.
 fn is_exported(view: &View, service: &str, peer: &str) -> bool {
-    let entry = view.config_entries_of(EntryKind::ExportedServices).next();
-    let rows = entry.and_then(|entry| entry.fields.get("Services")?.as_array()).into_iter().flatten();
     let covers =
         |name: &str| if name == WILDCARD { view.is_ordinary(service) } else { model::same_name(name, service) };
-    let mut consumers = rows.filter(|row| covers(text(row, "Name"))).flat_map(|row| list(row, "Consumers"));
+    let mut consumers = exports(view).iter().filter(|row| covers(&row.name)).flat_map(|row| &row.consumers);
     consumers.any(|consumer| peers_of(view, consumer).iter().any(|name| name == peer))
 }
 
 /// Returns the peers of a consumer, which is either a peer or a sameness group.
-fn peers_of(view: &View, consumer: &Json) -> Vec<String> {
-    let group = text(consumer, "SamenessGroup");
+fn peers_of(view: &View, Consumer { peer, sameness_group: group }: &Consumer) -> Vec<String> {
     if group.is_empty() {
-        return vec![text(consumer, "Peer").to_owned()];
+        return vec![peer.clone()];
     }
     sameness::members(view, group).into_iter().filter(|peer| !peer.is_empty()).collect()
+}
+
+fn exports(view: &View) -> &[Export] {
+    let entry = view.config_entries_of(EntryKind::ExportedServices).next();
+    entry.and_then(|entry| entry.get::<ExportedServices>()).map_or(&[], |entry| &entry.services)
 }
 
 /// Returns the rows that match a filter.

@@ -3,11 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use model::{ConfigEntry, EntryKind, IngressFields, Json, ServiceName, WILDCARD};
+use model::entry::{EntryBody, EntryFields, IngressGateway, JwtRequirement, Mesh, MutualTlsMode, is_http};
+use model::{ConfigEntry, EntryKind, ServiceName, WILDCARD};
 use state::View;
 
 use super::chain::compile;
 use crate::request::mesh::Overrides;
+use crate::request::{RequestError, failure};
 
 /// Config entries of a view, optionally with one change applied.
 pub(super) struct Entries<'a> {
@@ -38,59 +40,58 @@ impl<'a> Entries<'a> {
 
     /// Returns the configured protocol of a service.
     pub(super) fn protocol(&self, service: &str) -> String {
-        let own = self.get(EntryKind::ServiceDefaults, service).map(|entry| entry.text("Protocol"));
-        let global = || self.get(EntryKind::ProxyDefaults, "global")?.fields.get("Config")?.get("protocol")?.as_str();
-        own.filter(|own| !own.is_empty()).or_else(global).filter(|text| !text.is_empty()).unwrap_or("tcp").to_owned()
+        model::entry::protocol(self.fields(service), self.fields("global")).to_owned()
     }
 
-    /// Returns the mesh gateway mode of an entry; empty if it is not set.
-    pub(super) fn gateway_mode(&self, kind: EntryKind, name: &str) -> String {
-        let mode = |entry: &ConfigEntry| entry.fields.get("MeshGateway")?.get("Mode")?.as_str().map(str::to_owned);
-        self.get(kind, name).and_then(mode).unwrap_or_default()
+    /// Returns the fields of an entry.
+    pub(super) fn fields<T: EntryFields>(&self, name: &str) -> Option<&T> {
+        self.get(T::KIND, name)?.get()
     }
 }
 
 /// Validates a new entry in combination with the existing ones.
-pub(super) fn check_put(view: &View, entry: &ConfigEntry) -> Result<(), String> {
-    let other = match entry.kind {
+pub(super) fn check_put(view: &View, entry: &ConfigEntry) -> Result<(), RequestError> {
+    let other = match entry.kind() {
         EntryKind::IngressGateway => Some(EntryKind::TerminatingGateway),
         EntryKind::TerminatingGateway => Some(EntryKind::IngressGateway),
         _ => None,
     };
     if let Some(other) = other.filter(|other| view.config_entry(*other, &entry.name).is_some()) {
-        return Err(format!(
+        return Err(failure!(
             "cannot create a \"{}\" config entry with name \"{}\", a \"{other}\" config entry with that name already exists",
-            entry.kind, entry.name
+            entry.kind(),
+            entry.name
         ));
     }
-    let is_permissive = |entry: &ConfigEntry| entry.text("MutualTLSMode") == "permissive";
-    let allows = |mesh: &ConfigEntry| mesh.fields.get("AllowEnablingPermissiveMutualTLS") == Some(&Json::Bool(true));
+    let is_permissive = |entry: &ConfigEntry| match &entry.body {
+        EntryBody::ServiceDefaults(defaults) => defaults.mutual_tls_mode == Some(MutualTlsMode::Permissive),
+        EntryBody::ProxyDefaults(defaults) => defaults.mutual_tls_mode == Some(MutualTlsMode::Permissive),
+        _ => false,
+    };
     if is_permissive(entry)
-        && !view.config_entry(entry.kind, &entry.name).is_some_and(|old| is_permissive(old))
-        && !view.config_entry(EntryKind::Mesh, "mesh").is_some_and(|mesh| allows(mesh))
+        && !view.config_entry(entry.kind(), &entry.name).is_some_and(|old| is_permissive(old))
+        && !view.entry::<Mesh>("mesh").is_some_and(|mesh| mesh.allow_enabling_permissive_mutual_tls)
     {
         let needed = "AllowEnablingPermissiveMutualTLS=true in the mesh config entry";
-        return Err(format!("cannot set MutualTLSMode=permissive without {needed}"));
+        return Err(failure!("cannot set MutualTLSMode=permissive without {needed}"));
     }
-    check(view, entry.kind, &entry.name, Some(entry))
+    check(view, entry.kind(), &entry.name, Some(entry))
 }
 
 /// Validates that the remaining entries are valid without the deleted one.
-pub(super) fn check_delete(view: &View, kind: EntryKind, name: &str) -> Result<(), String> {
+pub(super) fn check_delete(view: &View, kind: EntryKind, name: &str) -> Result<(), RequestError> {
     if view.config_entry(kind, name).is_none() { Ok(()) } else { check(view, kind, name, None) }
 }
 
-fn check(view: &View, kind: EntryKind, name: &str, entry: Option<&ConfigEntry>) -> Result<(), String> {
+fn check(view: &View, kind: EntryKind, name: &str, entry: Option<&ConfigEntry>) -> Result<(), RequestError> {
     let entries = Entries { view, change: Some((kind, name, entry)) };
     match kind {
         EntryKind::TerminatingGateway => return Ok(()),
         EntryKind::IngressGateway => return check_ingress(&entries),
         EntryKind::ProxyDefaults if name != "global" => return Ok(()),
-        EntryKind::ProxyDefaults
-        | EntryKind::ServiceDefaults
-        | EntryKind::ServiceResolver
-        | EntryKind::ServiceRouter
-        | EntryKind::ServiceSplitter => {}
+        EntryKind::JwtProvider if entry.is_none() => return check_provider_is_unused(view, name),
+        EntryKind::ProxyDefaults | EntryKind::ServiceDefaults => check_permissions_keep_requests(&entries)?,
+        EntryKind::ServiceResolver | EntryKind::ServiceRouter | EntryKind::ServiceSplitter => {}
         // Other kinds do not affect discovery chains.
         _ => return Ok(()),
     }
@@ -110,16 +111,17 @@ fn check(view: &View, kind: EntryKind, name: &str, entry: Option<&ConfigEntry>) 
 }
 
 /// Checks that each listener of an ingress gateway uses the protocol of its services.
-fn check_ingress(entries: &Entries<'_>) -> Result<(), String> {
+fn check_ingress(entries: &Entries<'_>) -> Result<(), RequestError> {
     for gateway in entries.all(EntryKind::IngressGateway) {
-        for listener in gateway.read::<IngressFields>().listeners {
+        for listener in gateway.get::<IngressGateway>().into_iter().flat_map(|gateway| &gateway.listeners) {
             for service in listener.services.iter().filter(|service| service.name != WILDCARD) {
                 let name = ServiceName::from(service.name.as_str());
                 let chain = compile(entries, &name, "dc1", "dc1", &Overrides::default())?;
                 if chain.protocol != listener.protocol {
-                    return Err(format!(
+                    return Err(failure!(
                         "service \"{name}\" has protocol \"{}\", which does not match defined listener protocol \"{}\"",
-                        chain.protocol, listener.protocol
+                        chain.protocol,
+                        listener.protocol
                     ));
                 }
             }
@@ -128,7 +130,43 @@ fn check_ingress(entries: &Entries<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns a text field of a JSON object; empty if it is absent.
-pub(super) fn text<'j>(object: &'j Json, field: &str) -> &'j str {
-    object.get(field).and_then(Json::as_str).unwrap_or_default()
+/// Checks that services whose intentions have permissions do not lose their protocol with requests.
+fn check_permissions_keep_requests(entries: &Entries<'_>) -> Result<(), RequestError> {
+    for intentions in entries.view.config_entries_of(EntryKind::ServiceIntentions) {
+        let (name, protocol) = (&intentions.name, entries.protocol(&intentions.name));
+        let has_permissions = intentions.sources().iter().any(|source| !source.permissions.is_empty());
+        if has_permissions && !is_http(&protocol) && is_http(&entries.view.protocol_of(name)) {
+            return Err(failure!(
+                "service \"{name}\" has protocol \"{protocol}\", which is incompatible with L7 intentions permissions; \
+                 remove the permissions first"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the names of the providers that an entry requires.
+fn providers(entry: &ConfigEntry) -> impl Iterator<Item = &str> {
+    let requirements = entry.body.jwt_requirements().into_iter();
+    requirements.flat_map(|JwtRequirement { providers }| providers).map(|provider| provider.name.as_str())
+}
+
+/// Checks that the providers in intentions exist. Proxies compare their names with case.
+pub(super) fn check_providers_exist(view: &View, intentions: &ConfigEntry) -> Result<(), RequestError> {
+    let exists = |name: &&str| view.config_entry(EntryKind::JwtProvider, name).is_some_and(|it| it.name == *name);
+    match providers(intentions).find(|name| !exists(name)) {
+        Some(name) => Err(failure!("Referenced JWT Provider does not exist. Provider Name: {name}")),
+        None => Ok(()),
+    }
+}
+
+fn check_provider_is_unused(view: &View, name: &str) -> Result<(), RequestError> {
+    let mut all = view.config_entries_of(EntryKind::ServiceIntentions);
+    match all.find(|entry| providers(entry).any(|provider| model::same_name(provider, name))) {
+        Some(entry) => Err(failure!(
+            "cannot delete jwt provider config entry referenced by an intention. Provider name: {name}, intention name: {}",
+            entry.name
+        )),
+        None => Ok(()),
+    }
 }

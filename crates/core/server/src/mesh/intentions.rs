@@ -4,15 +4,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use filter::Filter;
 use md5::{Digest as _, Md5};
-use model::{ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Intention, IntentionSide, Json, WILDCARD};
-use serde_json::json;
+use model::entry::{Permission, is_http};
+use model::{ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Intention, IntentionSide, Json, Open, WILDCARD};
+
 use state::View;
 
-use super::entry_rules::list;
-use super::graph::text;
+use super::entry_rules::count_set;
+use super::graph::check_providers_exist;
 use crate::acl::Caller;
 use crate::filter_rows::IntentionRow;
-use crate::request::mesh::IntentionCheck;
+use crate::request::mesh::{IntentionCheck, IntentionVerdict};
+use crate::request::{RequestError, failure};
 
 /// Fields that are omitted from responses if they are empty.
 const OMITTED: [&str; 10] = [
@@ -64,21 +66,21 @@ pub(super) fn matching(view: &View, side: IntentionSide, namespace: &str, name: 
     found
 }
 
-/// Returns `{"Allowed": ...}` with the intention that decided, if any.
-pub(super) fn check(view: &View, caller: &Caller, check: &IntentionCheck) -> Json {
+/// Returns whether a service may connect to another one.
+pub(super) fn check(view: &View, caller: &Caller, check: &IntentionCheck) -> IntentionVerdict {
     let (source, destination) = (&check.source, &check.destination);
     let mut candidates = matching(view, IntentionSide::Destination, &destination.0, &destination.1);
     candidates.retain(|intention| !intention.dry_run);
     match Intention::effective(candidates).iter().find(|it| it.covers(IntentionSide::Source, &source.0, &source.1)) {
         // An intention with permissions has no action, because its decision depends on the request.
-        Some(decisive) => json!({"Allowed": decisive.allows(), "Decisive": decisive.summary()}),
+        Some(decisive) => IntentionVerdict { allowed: decisive.allows(), decisive: Some(decisive.summary()) },
         // The default policy of ACLs decides. The permissions of the one who asks do not matter.
-        None => json!({"Allowed": caller.allows_by_default()}),
+        None => IntentionVerdict { allowed: caller.allows_by_default(), decisive: None },
     }
 }
 
 /// Returns the validated intention with derived fields.
-pub(super) fn checked(view: &View, given: &Intention, existing: Option<&Intention>) -> Result<Intention, String> {
+pub(super) fn checked(view: &View, given: &Intention, existing: Option<&Intention>) -> Result<Intention, RequestError> {
     let mut intention = given.clone();
     for namespace in [&mut intention.source_ns, &mut intention.destination_ns] {
         if namespace.is_empty() {
@@ -91,34 +93,34 @@ pub(super) fn checked(view: &View, given: &Intention, existing: Option<&Intentio
     if let Some(existing) = existing {
         intention.created_at.clone_from(&existing.created_at);
         if !existing.destination_name.eq_ignore_ascii_case(&intention.destination_name) {
-            return Err("Cannot modify Destination name for an intention once it exists.".to_owned());
+            return Err(failure!("Cannot modify Destination name for an intention once it exists."));
         }
     }
     let problems = problems(&intention);
     if !problems.is_empty() {
         let noun = if problems.len() == 1 { "error" } else { "errors" };
-        return Err(format!("{} {noun} occurred:\n\t* {}\n\n", problems.len(), problems.join("\n\t* ")));
+        return Err(failure!("{} {noun} occurred:\n\t* {}\n\n", problems.len(), problems.join("\n\t* ")));
     }
     if !intention.is_in_default_namespace() {
-        return Err(
-            "SourceNS and DestinationNS must be \"default\": namespaces are a Consul Enterprise feature".to_owned()
-        );
+        return Err(failure!(
+            "SourceNS and DestinationNS must be \"default\": namespaces are a Consul Enterprise feature"
+        ));
     }
     let same_ends = |other: &Intention| other.id != intention.id && other.has_same_ends(&intention);
     let same = view.intentions_to(&intention.destination_name).into_iter().find(same_ends);
     let replaced = same.as_ref().or(existing).filter(|other| intention.dry_run && !other.dry_run);
     if let Some(other) = replaced {
-        return Err(format!("a dry run would replace an enforced intention; delete it first: {}", other.summary()));
+        return Err(failure!("a dry run would replace an enforced intention; delete it first: {}", other.summary()));
     }
     match same {
         Some(other) if !intention.id.is_empty() => {
-            return Err(format!("duplicate intention found: {}", other.summary()));
+            return Err(failure!("duplicate intention found: {}", other.summary()));
         }
         same if intention.id.is_empty()
             && !intention.meta.is_empty()
             && same.as_ref().is_none_or(|same| same.meta != intention.meta) =>
         {
-            return Err("Meta must not be specified: it belongs to the service-intentions config entry".to_owned());
+            return Err(failure!("Meta must not be specified: it belongs to the service-intentions config entry"));
         }
         _ => {}
     }
@@ -126,10 +128,11 @@ pub(super) fn checked(view: &View, given: &Intention, existing: Option<&Intentio
     intention.precedence = intention.computed_precedence();
     let mut entry = intention.new_entry();
     entry.set_sources(vec![intention.source()]);
-    if model::protection::is_set(&intention.jwt) {
-        return Err("JWT must not be specified: it belongs to the service-intentions config entry".to_owned());
+    if intention.jwt.as_ref().is_some_and(|jwt| !jwt.providers.is_empty()) {
+        return Err(failure!("JWT must not be specified: it belongs to the service-intentions config entry"));
     }
-    model::protection::entry_refusal(&entry).map_or(Ok(intention), Err)
+    check_providers_exist(view, &entry)?;
+    model::protection::entry_refusal(&entry).map_or(Ok(intention), |refusal| Err(failure!("{refusal}")))
 }
 
 fn problems(intention: &Intention) -> Vec<String> {
@@ -152,11 +155,11 @@ fn problems(intention: &Intention) -> Vec<String> {
             problems.push(format!("{end}Name: exact value cannot follow wildcard namespace"));
         }
     }
-    let has_permissions = !intention.permissions.is_null();
+    let has_permissions = !intention.permissions.is_empty();
     if has_permissions && !intention.action.is_empty() {
         problems.push("Action must be omitted if Permissions are specified".to_owned());
     }
-    if !has_permissions && !matches!(intention.action.as_str(), "allow" | "deny") {
+    if !has_permissions && intention.action.known().is_none() {
         problems.push("Action must be set to 'allow' or 'deny'".to_owned());
     }
     if intention.source_type != "consul" {
@@ -167,14 +170,14 @@ fn problems(intention: &Intention) -> Vec<String> {
 
 /// Validates a `service-intentions` entry and sets computed fields. The legacy fields of an intention with an ID are
 /// taken from the stored entry.
-pub(super) fn checked_entry(view: &View, given: &ConfigEntry) -> Result<ConfigEntry, String> {
+pub(super) fn checked_entry(view: &View, given: &ConfigEntry) -> Result<ConfigEntry, RequestError> {
     let mut entry = given.clone();
-    let mut sources = entry.sources();
+    let mut sources = entry.sources().to_vec();
     if entry.name != WILDCARD && entry.name.contains(WILDCARD) {
-        return Err("Name: wildcard character '*' cannot be used with partial values".to_owned());
+        return Err(failure!("Name: wildcard character '*' cannot be used with partial values"));
     }
     if sources.is_empty() {
-        return Err("At least one source is required".to_owned());
+        return Err(failure!("At least one source is required"));
     }
     let stored = view.config_entry(EntryKind::ServiceIntentions, &entry.name).map(|entry| entry.sources());
     let stored = stored.unwrap_or_default();
@@ -182,25 +185,24 @@ pub(super) fn checked_entry(view: &View, given: &ConfigEntry) -> Result<ConfigEn
         let (before, rest) = sources.split_at_mut(at);
         let source = &mut rest[0];
         if source.name.is_empty() {
-            return Err(format!("Sources[{at}].Name is required"));
+            return Err(failure!("Sources[{at}].Name is required"));
         }
         if source.name != WILDCARD && source.name.contains(WILDCARD) {
-            return Err(format!("Sources[{at}].Name: wildcard character '*' cannot be used with partial values"));
+            return Err(failure!("Sources[{at}].Name: wildcard character '*' cannot be used with partial values"));
         }
         if before.iter().any(|other| other.is_same_service(source)) {
-            return Err(format!("Sources[{at}] defines \"{}\" more than once", source.name));
+            return Err(failure!("Sources[{at}] defines \"{}\" more than once", source.name));
         }
         if !matches!(source.kind.as_str(), "" | "consul") {
-            return Err(format!("Sources[{at}].Type must be set to 'consul'"));
+            return Err(failure!("Sources[{at}].Type must be set to 'consul'"));
         }
         "consul".clone_into(&mut source.kind);
-        let has_permissions = source.permissions.as_array().is_some_and(|permissions| !permissions.is_empty());
-        match (has_permissions, source.action.as_str()) {
-            (true, "") | (false, "allow" | "deny") => {}
-            (true, _) => return Err(format!("Sources[{at}].Action must be omitted if Permissions are specified")),
-            (false, _) => return Err(format!("Sources[{at}].Action must be set to 'allow' or 'deny'")),
+        match (!source.permissions.is_empty(), &source.action) {
+            (true, Open::Unset) | (false, Open::Known(_)) => {}
+            (true, _) => return Err(failure!("Sources[{at}].Action must be omitted if Permissions are specified")),
+            (false, _) => return Err(failure!("Sources[{at}].Action must be set to 'allow' or 'deny'")),
         }
-        check_permissions(view, &entry.name, &source.permissions).map_err(|error| format!("Sources[{at}].{error}"))?;
+        check_permissions(view, &entry.name, &source.permissions).map_err(|error| failure!("Sources[{at}].{error}"))?;
         let same_id = |old: &&model::IntentionSource| !old.legacy_id.is_empty() && old.legacy_id == source.legacy_id;
         let old = stored.iter().find(same_id).cloned().unwrap_or_default();
         source.legacy_id = old.legacy_id;
@@ -209,52 +211,51 @@ pub(super) fn checked_entry(view: &View, given: &ConfigEntry) -> Result<ConfigEn
         source.legacy_update_time = old.legacy_update_time;
     }
     entry.set_sources(sources);
+    check_providers_exist(view, &entry)?;
     Ok(entry)
 }
 
 /// Validates permissions for single requests to a service.
-fn check_permissions(view: &View, destination: &str, permissions: &Json) -> Result<(), String> {
-    let permissions = permissions.as_array().map(Vec::as_slice).unwrap_or_default();
+fn check_permissions(view: &View, destination: &str, permissions: &[Permission]) -> Result<(), RequestError> {
     if permissions.is_empty() {
         return Ok(());
     }
     if destination == WILDCARD {
-        return Err("Permissions cannot be specified on intentions with wildcarded destinations".to_owned());
+        return Err(failure!("Permissions cannot be specified on intentions with wildcarded destinations"));
     }
     let protocol = view.protocol_of(destination);
-    if !matches!(protocol.as_str(), "http" | "http2" | "grpc") {
-        return Err(format!(
+    if !is_http(&protocol) {
+        return Err(failure!(
             "Permissions need a protocol with requests, but service \"{destination}\" has protocol \"{protocol}\"; set it \
              to \"http\" in its service-defaults"
         ));
     }
     for (at, permission) in permissions.iter().enumerate() {
-        check_permission(permission).map_err(|error| format!("Permissions[{at}].{error}"))?;
+        check_permission(permission).map_err(|error| failure!("Permissions[{at}].{error}"))?;
     }
     Ok(())
 }
 
-fn check_permission(permission: &Json) -> Result<(), String> {
-    if !matches!(text(permission, "Action"), "allow" | "deny") {
-        return Err("Action must be set to 'allow' or 'deny'".to_owned());
+fn check_permission(permission: &Permission) -> Result<(), RequestError> {
+    if permission.action.known().is_none() {
+        return Err(failure!("Action must be set to 'allow' or 'deny'"));
     }
-    let http = permission.get("HTTP").unwrap_or(&Json::Null);
-    let paths = ["PathExact", "PathPrefix", "PathRegex"].map(|field| text(http, field));
-    if paths.iter().filter(|path| !path.is_empty()).count() > 1 {
-        return Err("HTTP should only contain at most one of PathExact, PathPrefix, or PathRegex".to_owned());
+    let Some(http) = &permission.http else { return Ok(()) };
+    let paths = [&http.path_exact, &http.path_prefix, &http.path_regex];
+    if count_set(false, &paths) > 1 {
+        return Err(failure!("HTTP should only contain at most one of PathExact, PathPrefix, or PathRegex"));
     }
     if let Some(path) = paths[..2].iter().find(|path| !path.is_empty() && !path.starts_with('/')) {
-        return Err(format!("HTTP path doesn't start with '/': \"{path}\""));
+        return Err(failure!("HTTP path doesn't start with '/': \"{path}\""));
     }
-    for (at, header) in list(http, "Header").iter().enumerate() {
-        let ways =
-            ["Exact", "Prefix", "Suffix", "Contains", "Regex"].iter().filter(|way| !text(header, way).is_empty());
-        let present = usize::from(header.get("Present") == Some(&Json::Bool(true)));
-        if text(header, "Name").is_empty() {
-            return Err(format!("HTTP.Header[{at}] missing required Name field"));
+    for (at, header) in http.header.iter().enumerate() {
+        if header.name.is_empty() {
+            return Err(failure!("HTTP.Header[{at}] missing required Name field"));
         }
-        if ways.count() + present != 1 {
-            return Err(format!(
+        if count_set(header.present, &[&header.exact, &header.prefix, &header.suffix, &header.contains, &header.regex])
+            != 1
+        {
+            return Err(failure!(
                 "HTTP.Header[{at}] should only contain one of Present, Exact, Prefix, Suffix, Contains, or Regex"
             ));
         }

@@ -17,11 +17,11 @@ pub(crate) mod sameness;
 use std::time::{Duration, UNIX_EPOCH};
 
 use filter::Filter;
-use model::{EntryKind, Intention, IntentionSide, Json, Timestamp};
-use serde_json::{Value, json};
+use model::{CaConfiguration, CaRoots, ChainResponse, EntryKind, Intention, IntentionSide, Json, Timestamp};
+use serde_json::Value;
 use state::{Command, DeleteConfigEntry, DeleteIntention, PutConfigEntry, Source, Table, View};
 
-pub use crate::request::mesh::{IntentionCheck, MeshQuery, MeshWrite, Overrides};
+pub use crate::request::mesh::{IntentionCheck, IntentionVerdict, MeshQuery, MeshWrite, Overrides};
 pub(crate) use merge::merge;
 
 use crate::acl::{Caller, denied, mesh as permissions};
@@ -78,7 +78,7 @@ pub(crate) fn evaluate(
             visible_intention(caller, view.intentions_to(destination).into_iter().find(is_it))
         }
         MeshQuery::IntentionMatch { side, names } => intention_match(view, *side, names).map(Some),
-        MeshQuery::IntentionCheck(check) => Ok(Some(intentions::check(view, caller, check))),
+        MeshQuery::IntentionCheck(check) => document(intentions::check(view, caller, check)).map(Some),
         MeshQuery::GatewayServices { gateway } => {
             let mut links = view.gateway_links(gateway);
             links.retain(|link| permissions::can_read_service(caller, &link.service.name));
@@ -100,8 +100,8 @@ pub(crate) fn evaluate(
         MeshQuery::Chain { service, datacenter, overrides } => {
             let trust_domain = view.mesh_ca().map(|ca| ca.trust_domain()).unwrap_or_default();
             let entries = graph::Entries::of(view);
-            let compiled = chain::compile(&entries, service, datacenter, own_datacenter, overrides).map_err(failed)?;
-            Ok(Some(json!({"Chain": chain_output::document(compiled, &trust_domain)})))
+            let compiled = chain::compile(&entries, service, datacenter, own_datacenter, overrides)?;
+            document(ChainResponse { chain: chain_output::document(compiled, &trust_domain) }).map(Some)
         }
     }
 }
@@ -127,11 +127,12 @@ fn documents<T: serde::Serialize>(values: impl Iterator<Item = T>) -> Result<Jso
 }
 
 fn with_status(view: &View, entry: &model::ConfigEntry) -> Result<Json, RequestError> {
-    let mut found = document(entry)?;
-    if let Some(status) = mesh_views::status::of(view, entry) {
-        found["Status"] = document(status)?;
+    let Some(status) = mesh_views::status::of(view, entry) else { return document(entry) };
+    let mut entry = entry.clone();
+    if let Some(stored) = entry.body.status_mut() {
+        *stored = status;
     }
-    Ok(found)
+    document(entry)
 }
 
 /// Returns the config entries that the caller can read and that match the filter.
@@ -141,7 +142,7 @@ fn entries<'a>(
     caller: &Caller,
     filter: Option<&Filter>,
 ) -> Result<Option<Json>, RequestError> {
-    let readable = all.filter(|it| permissions::can_read_entry(caller, it.kind, &it.name));
+    let readable = all.filter(|it| permissions::can_read_entry(caller, it.kind(), &it.name));
     let mut found = readable.map(|it| with_status(view, it)).collect::<Result<Json, _>>()?;
     if let (Some(filter), Some(found)) = (filter, found.as_array_mut()) {
         found.retain(|value| filter.matches(&filter::JsonRow { value, schema: &filter::CONFIG_ENTRY }));
@@ -152,7 +153,7 @@ fn entries<'a>(
 fn intention_match(view: &View, side: IntentionSide, names: &[String]) -> Result<Json, RequestError> {
     let mut response = serde_json::Map::new();
     for name in names {
-        let (namespace, bare) = model::split_name(name).map_err(failed)?;
+        let (namespace, bare) = model::split_name(name).map_err(|error| failed(error.to_string()))?;
         let matching = intentions::matching(view, side, namespace, bare);
         let rendered: Vec<Json> = matching.iter().map(intentions::document).collect();
         response.insert(name.clone(), if rendered.is_empty() { Value::Null } else { Value::Array(rendered) });
@@ -163,56 +164,52 @@ fn intention_match(view: &View, side: IntentionSide, names: &[String]) -> Result
 
 fn roots(view: &View) -> Result<Json, RequestError> {
     let Some(ca) = view.mesh_ca() else {
-        return Ok(json!({"ActiveRootID": "", "TrustDomain": "", "Roots": []}));
+        return document(CaRoots::default());
     };
     let active = ca.active_root().map(|root| root.id.as_str()).unwrap_or_default();
-    Ok(json!({"ActiveRootID": active, "TrustDomain": ca.trust_domain(), "Roots": document(&ca.roots)?}))
+    document(CaRoots { active_root_id: active.to_owned(), trust_domain: ca.trust_domain(), roots: ca.roots.clone() })
 }
 
 fn ca_configuration(view: &View) -> Result<Json, RequestError> {
     let ca = view.mesh_ca().ok_or_else(|| failed("the mesh has no certificate authority yet; try again"))?;
     let mut config = ca.config.clone();
     config.sort_all_objects();
-    Ok(json!({
-        "Provider": ca.provider().as_str(),
-        "Config": config,
-        "State": ca.state,
-        "ForceWithoutCrossSigning": ca.force_without_cross_signing,
-        "CreateIndex": ca.create_index,
-        "ModifyIndex": ca.modify_index,
-    }))
+    document(CaConfiguration {
+        provider: ca.provider().as_str().to_owned(),
+        config,
+        state: document(&ca.state)?,
+        force_without_cross_signing: ca.force_without_cross_signing,
+        create_index: ca.create_index,
+        modify_index: ca.modify_index,
+    })
 }
 
 /// Validates a write and returns its command.
 pub(crate) fn prepare(view: &View, write: &MeshWrite, now: Timestamp) -> Result<Command, RequestError> {
     Ok(match write {
         MeshWrite::PutEntry { entry, cas } => {
-            let mut entry = entry_rules::checked(entry).map_err(failed)?;
-            if entry.kind == EntryKind::ServiceIntentions {
-                entry = intentions::checked_entry(view, &entry).map_err(failed)?;
+            let mut entry = entry_rules::checked(entry)?;
+            if entry.kind() == EntryKind::ServiceIntentions {
+                entry = intentions::checked_entry(view, &entry)?;
             }
-            graph::check_put(view, &entry).map_err(failed)?;
+            graph::check_put(view, &entry)?;
             Command::PutConfigEntry(PutConfigEntry { entry, cas: *cas })
         }
         MeshWrite::DeleteEntry { kind, name, cas } => {
-            graph::check_delete(view, *kind, name).map_err(failed)?;
+            graph::check_delete(view, *kind, name)?;
             Command::DeleteConfigEntry(DeleteConfigEntry { kind: *kind, name: name.clone(), cas: *cas })
         }
         MeshWrite::CreateIntention(intention) if view.intention(&intention.id).is_some() => {
             return Err(failed(format!("an intention with the ID '{}' already exists", intention.id)));
         }
-        MeshWrite::CreateIntention(intention) => {
-            Command::PutIntention(intentions::checked(view, intention, None).map_err(failed)?)
-        }
+        MeshWrite::CreateIntention(intention) => Command::PutIntention(intentions::checked(view, intention, None)?),
         MeshWrite::UpdateIntention(intention) => {
             let Some(existing) = view.intention(&intention.id) else {
                 return Err(failed(format!("Cannot modify non-existent intention: '{}'", intention.id)));
             };
-            Command::PutIntention(intentions::checked(view, intention, Some(&existing)).map_err(failed)?)
+            Command::PutIntention(intentions::checked(view, intention, Some(&existing))?)
         }
-        MeshWrite::PutIntention(intention) => {
-            Command::PutIntention(intentions::checked(view, intention, None).map_err(failed)?)
-        }
+        MeshWrite::PutIntention(intention) => Command::PutIntention(intentions::checked(view, intention, None)?),
         MeshWrite::DeleteIntention { id } => {
             if view.intention(id).is_none() {
                 return Err(failed(format!("Cannot delete non-existent intention: '{id}'")));

@@ -3,105 +3,108 @@
 use std::collections::BTreeSet;
 
 use connect_ca::check_pair;
-use model::{ConfigEntry, EntryKind, Json, WILDCARD};
+use model::entry::{
+    ApiGateway, BalancerPolicy, EntryBody, ExportedServices, GroupMember, HashField, HashPolicy, JwtProvider, KeySet,
+    LimitMode, ListenerProtocol, LoadBalancer, Mesh, ServiceDefaults, TlsVersion, TokenLocation,
+};
+use model::{AccessLogs, ConfigEntry, Open, WILDCARD};
 
-use super::entry_rules::list;
-use super::graph::text;
-
-/// TLS versions in ascending order. An empty text and `TLS_AUTO` set no limit.
-const TLS_VERSIONS: [&str; 4] = ["TLSv1_0", "TLSv1_1", "TLSv1_2", "TLSv1_3"];
+use crate::request::{RequestError, failure};
 
 /// Validates an entry.
-pub(super) fn check(entry: &ConfigEntry) -> Result<(), String> {
-    if let Some(only) = entry.kind.only_name().filter(|only| *only != entry.name) {
-        return Err(format!("{} Name must be \"{only}\"", entry.kind));
+pub(super) fn check(entry: &ConfigEntry) -> Result<(), RequestError> {
+    if let Some(only) = entry.kind().only_name().filter(|only| *only != entry.name) {
+        return Err(failure!("{} Name must be \"{only}\"", entry.kind()));
     }
-    match entry.kind {
-        EntryKind::ServiceDefaults => check_service_defaults(entry),
-        EntryKind::Mesh => check_mesh(entry),
-        EntryKind::ExportedServices => check_exports(entry),
-        EntryKind::SamenessGroup => check_members(entry),
-        EntryKind::ApiGateway => check_api_gateway(entry),
-        EntryKind::TcpRoute if list_of(entry, "Services").len() > 1 => {
-            Err("tcp-route currently only supports one service".to_owned())
+    match &entry.body {
+        EntryBody::ServiceDefaults(defaults) => check_service_defaults(&entry.name, defaults),
+        EntryBody::Mesh(mesh) => check_mesh(mesh),
+        EntryBody::ExportedServices(exports) => check_exports(exports),
+        EntryBody::SamenessGroup(group) => check_members(&group.members),
+        EntryBody::ApiGateway(gateway) => check_api_gateway(gateway),
+        EntryBody::TcpRoute(route) if route.services.len() > 1 => {
+            Err(failure!("tcp-route currently only supports one service"))
         }
-        EntryKind::InlineCertificate => check_pair(entry.text("Certificate"), entry.text("PrivateKey")),
-        EntryKind::FileSystemCertificate => {
-            let missing = ["Certificate", "PrivateKey"].into_iter().find(|field| entry.text(field).is_empty());
-            missing
-                .map_or(Ok(()), |field| Err(format!("{field} is required: the path of a file on the gateway's host")))
+        EntryBody::InlineCertificate(it) => {
+            check_pair(&it.certificate, &it.private_key).map_err(|error| failure!("{error}"))
         }
-        EntryKind::JwtProvider => check_jwt_provider(entry),
-        EntryKind::ControlPlaneRequestLimit if entry.text("Mode").is_empty() => {
-            Err("Mode is required: 'permissive', 'enforcing' or 'disabled'".to_owned())
+        EntryBody::FileSystemCertificate(files) => {
+            let paths = [("Certificate", &files.certificate), ("PrivateKey", &files.private_key)];
+            match paths.into_iter().find(|(_, path)| path.is_empty()) {
+                Some((field, _)) => Err(failure!("{field} is required: the path of a file on the gateway's host")),
+                None => Ok(()),
+            }
+        }
+        EntryBody::JwtProvider(provider) => check_jwt_provider(provider),
+        EntryBody::ControlPlaneRequestLimit(limit) if limit.mode == LimitMode::Unset => {
+            Err(failure!("Mode is required: 'permissive', 'enforcing' or 'disabled'"))
         }
         _ => Ok(()),
     }
 }
 
-fn list_of<'e>(entry: &'e ConfigEntry, field: &str) -> &'e [Json] {
-    entry.fields.get(field).and_then(Json::as_array).map(Vec::as_slice).unwrap_or_default()
+/// Validates the access logs in `proxy-defaults`.
+pub(super) fn check_access_logs(logs: &AccessLogs) -> Result<(), RequestError> {
+    match &logs.kind {
+        Open::Other(kind) => Err(failure!("AccessLogs.Type must be one of 'file', 'stderr', 'stdout', not '{kind}'")),
+        Open::Unset | Open::Known(_) => Ok(()),
+    }
 }
 
-fn check_service_defaults(entry: &ConfigEntry) -> Result<(), String> {
-    if entry.name == WILDCARD {
-        return Err("service-defaults name must be the name of a service, and not a wildcard".to_owned());
+fn check_service_defaults(name: &str, defaults: &ServiceDefaults) -> Result<(), RequestError> {
+    if name == WILDCARD {
+        return Err(failure!("service-defaults name must be the name of a service, and not a wildcard"));
     }
-    let upstreams = entry.fields.get("UpstreamConfig").unwrap_or(&Json::Null);
-    if upstreams.get("Defaults").is_some_and(|defaults| !text(defaults, "Name").is_empty()) {
-        return Err("error in upstream defaults: Name must be empty".to_owned());
+    let upstreams = defaults.upstream_config.clone().unwrap_or_default();
+    if upstreams.defaults.is_some_and(|defaults| !defaults.name.is_empty()) {
+        return Err(failure!("error in upstream defaults: Name must be empty"));
     }
-    if list(upstreams, "Overrides").iter().any(|upstream| text(upstream, "Name").is_empty()) {
-        return Err("error in upstream override: Name is required".to_owned());
+    if upstreams.overrides.iter().any(|upstream| upstream.name.is_empty()) {
+        return Err(failure!("error in upstream override: Name is required"));
     }
-    let Some(destination) = entry.fields.get("Destination") else { return Ok(()) };
-    let addresses = list(destination, "Addresses");
+    let Some(destination) = &defaults.destination else { return Ok(()) };
+    let addresses = &destination.addresses;
     if addresses.is_empty() {
-        return Err("Destination.Addresses is required: host names or IP addresses".to_owned());
+        return Err(failure!("Destination.Addresses is required: host names or IP addresses"));
     }
-    match addresses.iter().filter_map(Json::as_str).find(|address| address.is_empty() || address.contains(WILDCARD)) {
-        Some(address) => Err(format!(
+    match addresses.iter().find(|address| address.is_empty() || address.contains(WILDCARD)) {
+        Some(address) => Err(failure!(
             "Destination.Addresses: \"{address}\" is not valid; use host names without wildcards or IP addresses"
         )),
         None => Ok(()),
     }
 }
 
-fn check_mesh(entry: &ConfigEntry) -> Result<(), String> {
-    let tls = entry.fields.get("TLS").unwrap_or(&Json::Null);
-    for direction in ["Incoming", "Outgoing"] {
-        let settings = tls.get(direction).unwrap_or(&Json::Null);
-        let rank = |field: &str| TLS_VERSIONS.iter().position(|version| *version == text(settings, field));
-        if let (Some(lowest), Some(highest)) = (rank("TLSMinVersion"), rank("TLSMaxVersion"))
+fn check_mesh(mesh: &Mesh) -> Result<(), RequestError> {
+    for (direction, tls) in [("Incoming", mesh.incoming_tls()), ("Outgoing", mesh.outgoing_tls())] {
+        if let (Some(lowest), Some(highest)) = (tls.tls_min_version, tls.tls_max_version)
+            && highest != TlsVersion::Auto
             && highest < lowest
         {
-            return Err(format!(
-                "TLS.{direction}: TLSMaxVersion {} is less than TLSMinVersion {}",
-                TLS_VERSIONS[highest], TLS_VERSIONS[lowest]
-            ));
+            return Err(failure!("TLS.{direction}: TLSMaxVersion {highest} is less than TLSMinVersion {lowest}"));
         }
     }
     Ok(())
 }
 
-fn check_exports(entry: &ConfigEntry) -> Result<(), String> {
-    for (at, service) in list_of(entry, "Services").iter().enumerate() {
-        if text(service, "Name").is_empty() {
-            return Err(format!("Services[{at}]: service name cannot be empty"));
+fn check_exports(exports: &ExportedServices) -> Result<(), RequestError> {
+    for (at, service) in exports.services.iter().enumerate() {
+        if service.name.is_empty() {
+            return Err(failure!("Services[{at}]: service name cannot be empty"));
         }
-        let consumers = list(service, "Consumers");
+        let consumers = &service.consumers;
         if consumers.is_empty() {
-            return Err(format!("Services[{at}]: must have at least one consumer"));
+            return Err(failure!("Services[{at}]: must have at least one consumer"));
         }
         for (number, consumer) in consumers.iter().enumerate() {
-            let set = ["Peer", "SamenessGroup"].map(|field| text(consumer, field));
+            let set = [consumer.peer.as_str(), consumer.sameness_group.as_str()];
             if set.iter().filter(|name| !name.is_empty()).count() != 1 {
-                return Err(format!(
+                return Err(failure!(
                     "Services[{at}].Consumers[{number}]: must define exactly one of Peer or SamenessGroup"
                 ));
             }
             if set.contains(&WILDCARD) {
-                return Err(format!(
+                return Err(failure!(
                     "Services[{at}].Consumers[{number}]: exporting to all peers (wildcard) is not supported"
                 ));
             }
@@ -110,102 +113,105 @@ fn check_exports(entry: &ConfigEntry) -> Result<(), String> {
     Ok(())
 }
 
-fn check_members(entry: &ConfigEntry) -> Result<(), String> {
-    let members = list_of(entry, "Members");
-    let name = |member: &Json| (text(member, "Partition").to_owned(), text(member, "Peer").to_owned());
+fn check_members(members: &[GroupMember]) -> Result<(), RequestError> {
     if members.is_empty() {
-        return Err("sameness groups must have at least one member".to_owned());
+        return Err(failure!("sameness groups must have at least one member"));
     }
-    match members.iter().position(|member| text(member, "Partition").is_empty() == text(member, "Peer").is_empty()) {
-        Some(at) => Err(format!("Members[{at}]: must define exactly one of Partition or Peer")),
-        None if members.iter().map(name).collect::<BTreeSet<_>>().len() < members.len() => {
-            Err("sameness groups cannot contain duplicate members".to_owned())
+    match members.iter().position(|member| member.partition.is_empty() == member.peer.is_empty()) {
+        Some(at) => Err(failure!("Members[{at}]: must define exactly one of Partition or Peer")),
+        None if members.iter().map(|it| (&it.partition, &it.peer)).collect::<BTreeSet<_>>().len() < members.len() => {
+            Err(failure!("sameness groups cannot contain duplicate members"))
         }
         None => Ok(()),
     }
 }
 
-fn check_api_gateway(entry: &ConfigEntry) -> Result<(), String> {
-    let listeners = list_of(entry, "Listeners");
+fn check_api_gateway(gateway: &ApiGateway) -> Result<(), RequestError> {
+    let listeners = &gateway.listeners;
     if listeners.is_empty() {
-        return Err("api gateway must have at least one listener".to_owned());
+        return Err(failure!("api gateway must have at least one listener"));
     }
     let mut names = BTreeSet::new();
     for listener in listeners {
-        let name = text(listener, "Name");
+        let name = listener.name.as_str();
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
-            return Err(format!(
+            return Err(failure!(
                 "listener name \"{name}\" is invalid, must be at least 1 character and contain only letters, numbers, or dashes"
             ));
         }
         if !names.insert(name) {
-            return Err(format!("found multiple listeners with the name \"{name}\""));
+            return Err(failure!("found multiple listeners with the name \"{name}\""));
         }
-        if text(listener, "Protocol").is_empty() {
-            return Err(format!("listener \"{name}\" has no Protocol: use 'http' or 'tcp'"));
+        if listener.protocol == ListenerProtocol::Unset {
+            return Err(failure!("listener \"{name}\" has no Protocol: use 'http' or 'tcp'"));
         }
-        let port = listener.get("Port").and_then(Json::as_i64).unwrap_or_default();
+        let port = listener.port;
         if !(1..=65_535).contains(&port) {
-            return Err(format!("listener port {port} not in the range 1-65535"));
+            return Err(failure!("listener port {port} not in the range 1-65535"));
         }
     }
     Ok(())
 }
 
-fn check_jwt_provider(entry: &ConfigEntry) -> Result<(), String> {
-    let keys = entry.fields.get("JSONWebKeySet").unwrap_or(&Json::Null);
-    match (keys.get("Local"), keys.get("Remote")) {
-        (Some(local), None) if text(local, "JWKS").is_empty() == text(local, "Filename").is_empty() => {
-            return Err("must specify exactly one of String or filename for local keyset".to_owned());
+fn check_jwt_provider(provider: &JwtProvider) -> Result<(), RequestError> {
+    let KeySet { local, remote } = provider.json_web_key_set.clone().unwrap_or_default();
+    match (local, remote) {
+        (Some(local), None) if local.jwks.is_empty() == local.filename.is_empty() => {
+            return Err(failure!("must specify exactly one of String or filename for local keyset"));
         }
-        (None, Some(remote)) if text(remote, "URI").is_empty() => {
-            return Err("Remote JWKS URI is required".to_owned());
+        (None, Some(remote)) if remote.uri.is_empty() => {
+            return Err(failure!("Remote JWKS URI is required"));
         }
         (Some(_), None) | (None, Some(_)) => {}
-        _ => return Err("must specify exactly one of Local or Remote JSON Web key set".to_owned()),
+        _ => return Err(failure!("must specify exactly one of Local or Remote JSON Web key set")),
     }
-    let is_single = |location: &Json| location.as_object().is_some_and(|fields| fields.len() == 1);
-    match list_of(entry, "Locations").iter().position(|location| !is_single(location)) {
-        Some(at) => Err(format!("Locations[{at}]: must set exactly one of: JWT header, query param or cookie")),
+    let is_single = |TokenLocation { header, query_param, cookie }: &TokenLocation| {
+        [header.is_some(), query_param.is_some(), cookie.is_some()].into_iter().filter(|is_set| *is_set).count() == 1
+    };
+    match provider.locations.iter().position(|location| !is_single(location)) {
+        Some(at) => Err(failure!("Locations[{at}]: must set exactly one of: JWT header, query param or cookie")),
         None => Ok(()),
     }
 }
 
 /// Validates the load balancing policy of a resolver.
-pub(super) fn check_load_balancer(balancer: &Json) -> Result<(), String> {
-    let policy = text(balancer, "Policy");
-    for (field, its_policy) in [("RingHashConfig", "ring_hash"), ("LeastRequestConfig", "least_request")] {
-        if balancer.get(field).is_some() && policy != its_policy {
-            return Err(format!(
+pub(super) fn check_load_balancer(balancer: &LoadBalancer) -> Result<(), RequestError> {
+    let LoadBalancer { policy: chosen, ring_hash_config, least_request_config, hash_policies: hashes } = balancer;
+    let policy = chosen.map_or("", BalancerPolicy::as_str);
+    for (field, is_given, its_policy) in [
+        ("RingHashConfig", ring_hash_config.is_some(), BalancerPolicy::RingHash),
+        ("LeastRequestConfig", least_request_config.is_some(), BalancerPolicy::LeastRequest),
+    ] {
+        if is_given && *chosen != Some(its_policy) {
+            return Err(failure!(
                 "Bad LoadBalancer configuration. {field} specified for incompatible load balancing policy \"{policy}\""
             ));
         }
     }
-    let hashes = list(balancer, "HashPolicies");
-    if !hashes.is_empty() && !matches!(policy, "ring_hash" | "maglev") {
-        return Err(format!(
+
+    if !hashes.is_empty() && !matches!(chosen, Some(BalancerPolicy::RingHash | BalancerPolicy::Maglev)) {
+        return Err(failure!(
             "Bad LoadBalancer configuration: HashPolicies specified for non-hash-based Policy: \"{policy}\""
         ));
     }
     for (at, hash) in hashes.iter().enumerate() {
-        check_hash_policy(hash).map_err(|error| format!("Bad LoadBalancer HashPolicy[{at}]: {error}"))?;
+        check_hash_policy(hash).map_err(|error| failure!("Bad LoadBalancer HashPolicy[{at}]: {error}"))?;
     }
     Ok(())
 }
 
-fn check_hash_policy(hash: &Json) -> Result<(), String> {
-    let (field, value) = (text(hash, "Field"), text(hash, "FieldValue"));
-    let is_true = |object: &Json, field: &str| object.get(field) == Some(&Json::Bool(true));
-    if is_true(hash, "SourceIP") && !field.is_empty() {
-        return Err(format!("a single hash policy cannot hash both a source address and a \"{field}\""));
+fn check_hash_policy(hash: &HashPolicy) -> Result<(), RequestError> {
+    let (field, value) = (hash.field.map_or("", HashField::as_str), &hash.field_value);
+    if hash.source_ip && !field.is_empty() {
+        return Err(failure!("a single hash policy cannot hash both a source address and a \"{field}\""));
     }
     if field.is_empty() != value.is_empty() {
-        return Err("Field and FieldValue must be set together".to_owned());
+        return Err(failure!("Field and FieldValue must be set together"));
     }
-    match hash.get("CookieConfig") {
-        Some(_) if field != "cookie" => Err(format!("cookie_config provided for \"{field}\"")),
-        Some(cookie) if is_true(cookie, "Session") && cookie.get("TTL").is_some() => {
-            Err("a session cookie cannot have an associated TTL".to_owned())
+    match &hash.cookie_config {
+        Some(_) if hash.field != Some(HashField::Cookie) => Err(failure!("cookie_config provided for \"{field}\"")),
+        Some(cookie) if cookie.session && cookie.ttl.0 != 0 => {
+            Err(failure!("a session cookie cannot have an associated TTL"))
         }
         _ => Ok(()),
     }
@@ -213,14 +219,15 @@ fn check_hash_policy(hash: &Json) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use model::protection::decode;
+    use model::{EntryKind, Json};
     use serde_json::json;
 
     use super::*;
 
-    fn verdict(kind: EntryKind, fields: &Json) -> Result<(), String> {
+    fn verdict(kind: EntryKind, fields: &Json) -> Result<(), RequestError> {
         let name = kind.only_name().unwrap_or("a").to_owned();
-        let fields = fields.as_object().cloned().unwrap_or_default();
-        check(&ConfigEntry { kind, name, fields, create_index: 0, modify_index: 0 })
+        check(&ConfigEntry::from_fields(kind, &name, fields).unwrap())
     }
 
     #[test]
@@ -249,7 +256,7 @@ mod tests {
         ];
         for (kind, fields, part) in cases {
             let error = verdict(kind, &fields).expect_err("it is wrong");
-            assert!(error.contains(part), "{kind} {fields}: {error}");
+            assert!(error.message.contains(part), "{kind} {fields}: {error}");
         }
         let exports = json!({"Services": [{"Name": "*", "Consumers": [{"Peer": "alpha"}]}]});
         assert_eq!(verdict(EntryKind::ExportedServices, &exports), Ok(()));
@@ -259,14 +266,14 @@ mod tests {
     #[test]
     fn a_load_balancer_has_the_settings_of_its_policy() {
         let good = json!({"Policy": "ring_hash", "RingHashConfig": {}, "HashPolicies": [{"SourceIP": true}]});
-        assert_eq!(check_load_balancer(&good), Ok(()));
+        assert_eq!(check_load_balancer(&decode(&good).unwrap()), Ok(()));
         for wrong in [
             json!({"Policy": "random", "RingHashConfig": {}}),
             json!({"Policy": "random", "HashPolicies": [{"SourceIP": true}]}),
             json!({"Policy": "maglev", "HashPolicies": [{"Field": "header"}]}),
             json!({"Policy": "maglev", "HashPolicies": [{"Field": "header", "FieldValue": "x", "CookieConfig": {}}]}),
         ] {
-            assert!(check_load_balancer(&wrong).is_err(), "{wrong}");
+            assert!(check_load_balancer(&decode(&wrong).unwrap()).is_err(), "{wrong}");
         }
     }
 }

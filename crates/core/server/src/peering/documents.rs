@@ -1,7 +1,6 @@
 //! Peerings in the format of the API: without secrets, with their exported and imported services.
 
-use model::{Json, Peering};
-use serde_json::json;
+use model::{Json, Peering, PeeringDocument, PeeringRemote, PeeringStreams};
 use state::{Source, Table, View};
 
 use super::PeeringQuery;
@@ -21,29 +20,26 @@ pub(crate) fn evaluate(view: &View, query: &PeeringQuery) -> Option<Json> {
 }
 
 fn document(view: &View, peering: &Peering) -> Json {
-    let imported: Vec<_> = view.imported_services(&peering.name).map(|imported| &imported.service.service).collect();
+    let imported: Vec<_> =
+        view.imported_services(&peering.name).map(|imported| imported.service.service.to_string()).collect();
     let exported = if peering.state.is_over() { Vec::new() } else { exported_services(view, &peering.name) };
-    let mut document = json!({
-        "ID": peering.id,
-        "Name": peering.name,
-        "State": peering.state.as_str(),
-        "StreamStatus": {"ImportedServices": imported, "ExportedServices": exported},
-        "Remote": {"Partition": "", "Datacenter": peering.peer_datacenter},
-        "CreateIndex": peering.create_index,
-        "ModifyIndex": peering.modify_index,
-    });
-    let optional = [
-        ("Meta", json!(peering.meta), peering.meta.is_empty()),
-        ("DeletedAt", json!(peering.deleted_at), peering.deleted_at.0 == 0),
-        ("PeerID", json!(peering.peer_id), peering.peer_id.is_empty()),
-        ("PeerCAPems", json!(peering.peer_ca_pems), peering.peer_ca_pems.is_empty()),
-        ("PeerServerName", json!(peering.peer_server_name), peering.peer_server_name.is_empty()),
-        ("PeerServerAddresses", json!(peering.peer_server_addresses), peering.peer_server_addresses.is_empty()),
-    ];
-    for (name, value, _) in optional.into_iter().filter(|(_, _, is_empty)| !is_empty) {
-        document[name] = value;
-    }
-    document
+    let exported = exported.iter().map(ToString::to_string).collect();
+    let document = PeeringDocument {
+        id: peering.id.clone(),
+        name: peering.name.clone(),
+        state: peering.state.as_str().to_owned(),
+        stream_status: PeeringStreams { imported_services: imported, exported_services: exported },
+        remote: PeeringRemote { partition: String::new(), datacenter: peering.peer_datacenter.clone() },
+        create_index: peering.create_index,
+        modify_index: peering.modify_index,
+        meta: peering.meta.clone(),
+        deleted_at: peering.deleted_at,
+        peer_id: peering.peer_id.clone(),
+        peer_ca_pems: peering.peer_ca_pems.clone(),
+        peer_server_name: peering.peer_server_name.clone(),
+        peer_server_addresses: peering.peer_server_addresses.clone(),
+    };
+    model::to_value(&document)
 }
 
 #[cfg(test)]

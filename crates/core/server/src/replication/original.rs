@@ -39,7 +39,7 @@ impl ReplicatedObject {
             Self::Role(role) => Key::from(role.id.as_str()),
             Self::Token(token) => Key::from(token.accessor_id.as_str()),
             Self::ConfigEntry(entry) => {
-                Key::from(format!("{}/{}", entry.kind.as_str(), entry.name.to_lowercase()).as_str())
+                Key::from(format!("{}/{}", entry.kind().as_str(), entry.name.to_lowercase()).as_str())
             }
             Self::Entry(entry) => entry.key.clone(),
         }
@@ -70,7 +70,7 @@ impl ReplicatedObject {
         match self {
             Self::Policy(_) | Self::Role(_) => caller.allows(Resource::Acl, "", Level::Read),
             Self::Token(_) => caller.allows(Resource::Acl, "", Level::Write),
-            Self::ConfigEntry(entry) => mesh::can_read_entry(caller, entry.kind, &entry.name),
+            Self::ConfigEntry(entry) => mesh::can_read_entry(caller, entry.kind(), &entry.name),
             Self::Entry(entry) => caller.allows(Resource::Key, &entry.key, Level::Read),
         }
     }
@@ -81,7 +81,7 @@ impl ReplicatedObject {
             Self::Policy(policy) => view.acl_policy(&policy.id).cloned().map(Self::Policy),
             Self::Role(role) => view.acl_role(&role.id).cloned().map(Self::Role),
             Self::Token(token) => view.acl_token(&token.accessor_id).cloned().map(Self::Token),
-            Self::ConfigEntry(entry) => view.config_entry(entry.kind, &entry.name).cloned().map(Self::ConfigEntry),
+            Self::ConfigEntry(entry) => view.config_entry(entry.kind(), &entry.name).cloned().map(Self::ConfigEntry),
             Self::Entry(entry) => view.kv(&entry.key).cloned().map(Self::Entry),
         }
     }
@@ -158,9 +158,11 @@ impl ReplicatedObject {
             Self::Policy(policy) => Command::Acl(AclCommand::DeletePolicy(policy.id.clone())),
             Self::Role(role) => Command::Acl(AclCommand::DeleteRole(role.id.clone())),
             Self::Token(token) => Command::Acl(AclCommand::DeleteTokens(vec![token.accessor_id.clone()])),
-            Self::ConfigEntry(entry) => {
-                Command::DeleteConfigEntry(DeleteConfigEntry { kind: entry.kind, name: entry.name.clone(), cas: None })
-            }
+            Self::ConfigEntry(entry) => Command::DeleteConfigEntry(DeleteConfigEntry {
+                kind: entry.kind(),
+                name: entry.name.clone(),
+                cas: None,
+            }),
             Self::Entry(_) => return None,
         })
     }

@@ -95,3 +95,14 @@ pub struct Overrides {
     /// Mesh gateway mode; empty if not set.
     pub mesh_gateway: String,
 }
+
+/// Result of an [`IntentionCheck`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct IntentionVerdict {
+    /// The source may connect.
+    pub allowed: bool,
+    /// Summary of the intention that decided; `None` if the default policy of ACLs did.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decisive: Option<String>,
+}

@@ -588,6 +588,14 @@ impl From<CaError> for RequestError {
     }
 }
 
+/// Formats a [`RequestError`] of the kind [`ErrorKind::Failed`], which Consul uses for invalid requests.
+macro_rules! failure {
+    ($($message:tt)+) => {
+        $crate::request::RequestError::new($crate::request::ErrorKind::Failed, format!($($message)+))
+    };
+}
+pub(crate) use failure;
+
 impl RequestError {
     /// Creates an error.
     #[must_use]

@@ -120,12 +120,13 @@ fn entry() -> impl Strategy<Value = ConfigEntry> {
         2 => defaults().prop_map(|fields| (EntryKind::ServiceDefaults, fields)),
         1 => gateway().prop_map(|fields| (EntryKind::IngressGateway, fields)),
     ];
-    (fields, prop::sample::select(SERVICES.as_slice())).prop_map(|((kind, fields), name)| created(kind, name, fields))
+    let decoded = |((kind, fields), name)| ConfigEntry::from_fields(kind, name, &fields).ok();
+    (fields, prop::sample::select(SERVICES.as_slice())).prop_filter_map("the decoder refuses it", decoded)
 }
 
 fn created(kind: EntryKind, name: &str, fields: Json) -> ConfigEntry {
     let Json::Object(fields) = fields else { panic!("{kind} {name}: an entry has fields, not {fields}") };
-    ConfigEntry { kind, name: name.to_owned(), fields, create_index: 0, modify_index: 0 }
+    ConfigEntry::from_fields(kind, name, &serde_json::Value::Object(fields)).unwrap()
 }
 
 /// Creates a store in which services use HTTP by default.
@@ -159,7 +160,7 @@ proptest! {
         let mut fixture = store();
         for (entry, is_deleted) in changes {
             let write = if is_deleted {
-                MeshWrite::DeleteEntry { kind: entry.kind, name: entry.name, cas: None }
+                MeshWrite::DeleteEntry { kind: entry.kind(), name: entry.name, cas: None }
             } else {
                 MeshWrite::PutEntry { entry, cas: None }
             };

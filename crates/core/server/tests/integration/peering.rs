@@ -29,7 +29,7 @@ fn export(fixture: &mut Fixture, services: &[&str], peer: &str) {
     let services: Vec<_> = services.iter().map(|name| json!({"Name": name, "Consumers": [{"Peer": peer}]})).collect();
     let fields = json!({"Services": services}).as_object().cloned().expect("an object");
     let kind = "exported-services".parse().expect("a known kind");
-    let entry = model::ConfigEntry { kind, name: "default".to_owned(), fields, create_index: 0, modify_index: 0 };
+    let entry = model::ConfigEntry::from_fields(kind, "default", &serde_json::Value::Object(fields)).unwrap();
     apply(fixture, &Command::PutConfigEntry(PutConfigEntry { entry, cas: None }));
 }
 
@@ -173,7 +173,7 @@ fn prepared_queries_find_imports() {
     let members = json!({"Members": [{"Partition": "default"}, {"Peer": "west"}]});
     let fields = members.as_object().cloned().expect("an object");
     let kind = "sameness-group".parse().expect("a known kind");
-    let entry = model::ConfigEntry { kind, name: "all".to_owned(), fields, create_index: 0, modify_index: 0 };
+    let entry = model::ConfigEntry::from_fields(kind, "all", &serde_json::Value::Object(fields)).unwrap();
     apply(&mut other, &Command::PutConfigEntry(PutConfigEntry { entry, cas: None }));
     let execute = |id_or_name: &str| ExecuteQuery { id_or_name: id_or_name.to_owned(), ..ExecuteQuery::default() };
     let execution = |response: Answer| match response {

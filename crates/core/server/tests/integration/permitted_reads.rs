@@ -76,7 +76,7 @@ fn state(grants: &Grants, shared: u64, own: u64) -> Fixture {
     for (number, name) in ["web", "db"].into_iter().enumerate() {
         let fields = serde_json::from_value(json!({"LocalConnectTimeoutMs": value(&[("service", name)]).len()}));
         let (kind, fields) = (EntryKind::ServiceDefaults, fields.expect("valid"));
-        let entry = ConfigEntry { kind, name: name.to_owned(), fields, create_index: 0, modify_index: 0 };
+        let entry = ConfigEntry::from_fields(kind, name, &serde_json::Value::Object(fields)).unwrap();
         write(MeshWrite::PutEntry { entry, cas: None }.into());
         let description = value(&[("service", name)]);
         let intention =

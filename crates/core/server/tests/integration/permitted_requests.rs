@@ -53,8 +53,8 @@ fn fixture() -> Fixture {
     fixture
 }
 
-fn entry(kind: EntryKind, fields: Value) -> Write {
-    let entry = ConfigEntry { kind, name: "web".to_owned(), fields: from(fields), create_index: 0, modify_index: 0 };
+fn entry(kind: EntryKind, fields: &Value) -> Write {
+    let entry = ConfigEntry::from_fields(kind, "web", fields).unwrap();
     MeshWrite::PutEntry { entry, cas: None }.into()
 }
 
@@ -89,14 +89,14 @@ fn writes_need_exactly_their_permissions() {
         ),
         ("service:write:web mesh:write", proxy(json!({"AccessLogs": {"Path": "/x"}}))),
         ("service:write:web mesh:write", proxy(json!({"Upstreams": [{"Config": {"Envoy_Tracing_JSON": "{}"}}]}))),
-        ("service:write:web", entry(EntryKind::ServiceDefaults, json!({"Meta": {"envoy_json": "a"}}))),
+        ("service:write:web", entry(EntryKind::ServiceDefaults, &json!({"Meta": {"envoy_json": "a"}}))),
         (
             "service:write:web service:read:db",
-            entry(EntryKind::ServiceResolver, json!({"Redirect": {"Service": "db"}})),
+            entry(EntryKind::ServiceResolver, &json!({"Redirect": {"Service": "db"}})),
         ),
         (
             "service:write:web service:read:db",
-            entry(EntryKind::ServiceResolver, json!({"Failover": {"*": {"Service": "db"}}})),
+            entry(EntryKind::ServiceResolver, &json!({"Failover": {"*": {"Service": "db"}}})),
         ),
         ("service:write:web", Write::Deregister(from(json!({"Node": "n1", "ServiceID": "web"})))),
         ("service:write:web", Write::Deregister(from(json!({"Node": "n1", "CheckID": "web"})))),

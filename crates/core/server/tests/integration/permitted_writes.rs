@@ -132,7 +132,7 @@ impl Generator {
             4 => MeshWrite::DeleteExactIntention { source: source.to_owned(), destination: name },
             5 => MeshWrite::DeleteEntry { kind, name, cas: None },
             _ => {
-                let entry = ConfigEntry { kind, name, fields: from(fields), create_index: 0, modify_index: 0 };
+                let entry = ConfigEntry::from_fields(kind, &name, &fields).unwrap();
                 MeshWrite::PutEntry { entry, cas: None }
             }
         }
@@ -212,7 +212,9 @@ fn rows(view: &View) -> BTreeMap<String, Row> {
     }
     for instance in view.instances() {
         let (node, service) = (&instance.node.node, &instance.service);
-        let destination = service.proxy["DestinationServiceName"].as_str().map(|name| format!("service {name}"));
+        let destination = Some(&service.proxy.destination_service_name)
+            .filter(|name| !name.is_empty())
+            .map(|name| format!("service {name}"));
         let row = Row { also: destination.into_iter().collect(), ..on(node) };
         add(format!("instance {node} {}", service.id), service, format!("service {}", service.service), row);
     }
@@ -239,7 +241,7 @@ fn rows(view: &View) -> BTreeMap<String, Row> {
         add(format!("query {}", query.id), query, owner, of_session(&query.session));
     }
     for entry in view.config_entries() {
-        let resource = if entry.kind == EntryKind::ServiceIntentions { "intention" } else { "service" };
+        let resource = if entry.kind() == EntryKind::ServiceIntentions { "intention" } else { "service" };
         add(format!("entry {resource} {}", entry.name), entry, format!("{resource} {}", entry.name), Row::default());
     }
     all

@@ -59,7 +59,7 @@ fn command(fixture: &Fixture, (kind, name, number): Event) -> Option<Command> {
         6 => {
             let fields = json!({"Protocol": text}).as_object().cloned().unwrap_or_default();
             let entry =
-                ConfigEntry { kind: EntryKind::ServiceDefaults, name: id, fields, create_index: 0, modify_index: 0 };
+                ConfigEntry::from_fields(EntryKind::ServiceDefaults, &id, &serde_json::Value::Object(fields)).unwrap();
             Command::PutConfigEntry(PutConfigEntry { entry, cas: None })
         }
         7 => Command::DeleteConfigEntry(DeleteConfigEntry { kind: EntryKind::ServiceDefaults, name: id, cas: None }),

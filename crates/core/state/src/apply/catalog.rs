@@ -1,11 +1,12 @@
 //! Registrations and deregistrations. A registration is validated completely before anything is written.
 
+use crate::outcome::Rejection;
 use model::{Deregistration, HealthCheck, Registration};
 
 use crate::tables::{Draft, NodePlan, Tables};
 
 /// Applies a registration completely or not at all. Returns the error message for the client if it fails.
-pub(crate) fn apply_register(draft: &mut Draft, index: u64, mut registration: Registration) -> Result<bool, String> {
+pub(crate) fn apply_register(draft: &mut Draft, index: u64, mut registration: Registration) -> Result<bool, Rejection> {
     let plan = draft.tables.plan_node(&registration)?;
     let renamed_from = match &plan {
         NodePlan::Put { renamed_from } => renamed_from.as_ref(),
@@ -29,11 +30,11 @@ pub(crate) fn apply_register(draft: &mut Draft, index: u64, mut registration: Re
     Ok(true)
 }
 
-fn check_service(registration: &Registration) -> Result<(), String> {
+fn check_service(registration: &Registration) -> Result<(), Rejection> {
     match &registration.service {
-        Some(service) if service.id.is_empty() || service.service.is_empty() => {
-            Err("failed inserting service: failed inserting service: object missing primary index".to_owned())
-        }
+        Some(service) if service.id.is_empty() || service.service.is_empty() => Err(Rejection::Invalid(
+            "failed inserting service: failed inserting service: object missing primary index".to_owned(),
+        )),
         _ => Ok(()),
     }
 }
@@ -43,15 +44,15 @@ fn check_check(
     registration: &Registration,
     check: &HealthCheck,
     is_renamed: bool,
-) -> Result<(), String> {
+) -> Result<(), Rejection> {
     let node = &registration.node;
     if check.node != *node {
-        return Err(format!("check node \"{}\" does not match node \"{node}\"", check.node));
+        return Err(Rejection::Invalid(format!("check node \"{}\" does not match node \"{node}\"", check.node)));
     }
     if check.check_id.is_empty() {
-        return Err(format!(
+        return Err(Rejection::Invalid(format!(
             "failed inserting check: failed inserting check: object missing primary index on node \"{node}\""
-        ));
+        )));
     }
     let service_id = &check.service_id;
     let comes_along = registration.service.as_ref().is_some_and(|service| service.id.eq_ignore_ascii_case(service_id));
@@ -61,7 +62,7 @@ fn check_check(
     if service_id.is_empty() || comes_along || exists {
         Ok(())
     } else {
-        Err(format!("failed inserting check: Missing service registration on node \"{node}\""))
+        Err(Rejection::Conflict(format!("failed inserting check: Missing service registration on node \"{node}\"")))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::outcome::Rejection;
 use model::{HeldLock, Key, KvChange, KvCopy, KvEntry, KvVerb, SessionId};
 
 use crate::limits::COPIED_KEYS_MAX;
@@ -79,17 +80,19 @@ fn unlock(draft: &mut Draft, index: u64, change: KvChange) -> Outcome {
 
 /// Copies or moves the keys under a prefix. Returns false if there are none. Values, flags and expiration times are
 /// copied. Locks are not transferred, and those of moved keys are released.
-pub(crate) fn apply_copy(draft: &mut Draft, index: u64, copy: &KvCopy) -> Result<bool, String> {
+pub(crate) fn apply_copy(draft: &mut Draft, index: u64, copy: &KvCopy) -> Result<bool, Rejection> {
     let KvCopy { from, to, is_move, time } = copy;
     if *is_move && to.starts_with(from) {
-        return Err(format!("cannot move \"{from}\" to \"{to}\", which is a part of it"));
+        return Err(Rejection::Invalid(format!("cannot move \"{from}\" to \"{to}\", which is a part of it")));
     }
     let originals: Vec<Arc<KvEntry>> = draft.tables.kv.prefix(from).take(COPIED_KEYS_MAX + 1).map(Arc::clone).collect();
     if originals.len() > COPIED_KEYS_MAX {
-        return Err(format!("more than {COPIED_KEYS_MAX} keys start with \"{from}\": copy or move smaller subtrees"));
+        return Err(Rejection::Conflict(format!(
+            "more than {COPIED_KEYS_MAX} keys start with \"{from}\": copy or move smaller subtrees"
+        )));
     }
     if originals.iter().any(|entry| entry.key.len() == from.len() && to.is_empty()) {
-        return Err(format!("the key \"{from}\" would have no name"));
+        return Err(Rejection::Invalid(format!("the key \"{from}\" would have no name")));
     }
     draft.set_time(*time);
     if *is_move {

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use crate::level::Level;
+use crate::outcome::Rejection;
 use crate::restore::{Chunks, RestoreChange, RestoreStep, Staged};
 use crate::snapshot;
 use crate::tables::Draft;
 
 /// Applies one step of a restore. Returns the error message for the client if it fails. A failed step changes nothing.
-pub(crate) fn apply_restore(draft: &mut Draft, index: u64, change: RestoreChange) -> Result<bool, String> {
+pub(crate) fn apply_restore(draft: &mut Draft, index: u64, change: RestoreChange) -> Result<bool, Rejection> {
     let RestoreChange { id, step } = change;
     let staged = &mut draft.tables.staged;
     if step == RestoreStep::Begin {
@@ -16,19 +17,23 @@ pub(crate) fn apply_restore(draft: &mut Draft, index: u64, change: RestoreChange
         return Ok(true);
     }
     let Some(current) = staged.as_mut().filter(|staged| staged.id == id) else {
-        return Err("the restore was aborted in the meantime; start it again".to_owned());
+        return Err(Rejection::Conflict("the restore was aborted in the meantime; start it again".to_owned()));
     };
     match step {
         RestoreStep::Begin => {}
         RestoreStep::Chunk { number, bytes } => {
             if number != current.chunks.len() as u64 {
-                return Err(format!("received chunk {number} of the restore instead of {}", current.chunks.len()));
+                return Err(Rejection::Conflict(format!(
+                    "received chunk {number} of the restore instead of {}",
+                    current.chunks.len()
+                )));
             }
             Arc::make_mut(current).chunks.push(bytes);
         }
         RestoreStep::Finish => {
             let chunks = Chunks::new(&current.chunks);
-            let mut restored = snapshot::read(chunks).map_err(|error| format!("failed to restore: {error}"))?;
+            let mut restored =
+                snapshot::read(chunks).map_err(|error| Rejection::Invalid(format!("failed to restore: {error}")))?;
             // Later indexes must be higher than all indexes in the snapshot and in the previous state.
             let next = index.max(restored.tables.index + 1);
             let tables = &mut restored.tables;

@@ -1,13 +1,14 @@
 //! Creation of sessions. Their destruction is implemented in the tables.
 
+use crate::outcome::Rejection;
 use model::Session;
 
 use crate::tables::Draft;
 
 /// Applies the creation of a session. Returns the error message for the client if it fails.
-pub(crate) fn apply_create(draft: &mut Draft, index: u64, session: Session) -> Result<bool, String> {
+pub(crate) fn apply_create(draft: &mut Draft, index: u64, session: Session) -> Result<bool, Rejection> {
     if session.id.is_empty() {
-        return Err("Missing Session ID".to_owned());
+        return Err(Rejection::Invalid("Missing Session ID".to_owned()));
     }
     let tables = &draft.tables;
     if tables.session(&session.id).is_some() {
@@ -15,13 +16,13 @@ pub(crate) fn apply_create(draft: &mut Draft, index: u64, session: Session) -> R
         return Ok(true);
     }
     if tables.node(&session.node).is_none() {
-        return Err("Missing node registration".to_owned());
+        return Err(Rejection::Unregistered("node"));
     }
     for id in session.bound_checks() {
         match tables.check(&session.node, id) {
-            None => return Err(format!("Missing check '{id}' registration")),
+            None => return Err(Rejection::Conflict(format!("Missing check '{id}' registration"))),
             Some(check) if check.is_critical() => {
-                return Err(format!("Check '{id}' is in {} state", check.status));
+                return Err(Rejection::Conflict(format!("Check '{id}' is in {} state", check.status)));
             }
             Some(_) => {}
         }

@@ -4,6 +4,7 @@
 //! transaction that can fail is therefore first applied to a temporary draft, and only applied to the state if it
 //! succeeds.
 
+use crate::outcome::Rejection;
 use model::{HealthCheck, Key, KvChange, KvEntry, KvVerb, Node, NodeName, NodeService, ObjectVerb, Registration};
 use model::{TxnOp, TxnRead, TxnResponse, TxnResult, quoted};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::tables::{Draft, NodePlan, Tables};
 /// Length of a UUID in characters.
 const UUID_LENGTH: usize = 36;
 
-type Results = Result<Vec<TxnResult>, String>;
+type Results = Result<Vec<TxnResult>, Rejection>;
 
 /// Applies a transaction. The response either contains results, and all operations were applied, or errors, and nothing
 /// was changed.
@@ -67,11 +68,11 @@ pub(crate) fn apply_operation(draft: &mut Draft, index: u64, operation: TxnOp) -
 fn change_key(draft: &mut Draft, index: u64, change: KvChange) -> Results {
     let (verb, key) = (change.verb, change.key.clone());
     if verb == KvVerb::Lock && !change.session.is_empty() && change.session.len() != UUID_LENGTH {
-        return Err("failed session lookup: index error: UUID must be 36 characters".to_owned());
+        return Err(Rejection::Invalid("failed session lookup: index error: UUID must be 36 characters".to_owned()));
     }
     match apply_kv(draft, index, change) {
-        Outcome::Bool(false) | Outcome::Outdated => Err(refusal(verb, &key)),
-        Outcome::Error(what) | Outcome::Denied(what) => Err(what),
+        Outcome::Bool(false) | Outcome::Outdated => Err(Rejection::Conflict(refusal(verb, &key))),
+        Outcome::Error(what) | Outcome::Denied(what) => Err(Rejection::Conflict(what)),
         Outcome::Bool(true) | Outcome::Locked { .. } | Outcome::Txn(_) | Outcome::Skipped => Ok(match verb {
             KvVerb::Set | KvVerb::Cas | KvVerb::Lock | KvVerb::Unlock => without_value(&draft.tables, &key),
             KvVerb::Delete | KvVerb::DeleteCas | KvVerb::DeleteTree => Vec::new(),
@@ -135,10 +136,10 @@ fn change_service(draft: &mut Draft, index: u64, verb: ObjectVerb, node: &NodeNa
         return Ok(Vec::new());
     }
     if draft.tables.node(node).is_none() {
-        return Err("Missing node registration".to_owned());
+        return Err(Rejection::Unregistered("node"));
     }
     if id.is_empty() || service.service.is_empty() {
-        return Err("failed inserting service: object missing primary index".to_owned());
+        return Err(Rejection::Invalid("failed inserting service: object missing primary index".to_owned()));
     }
     draft.put_service(index, node, service);
     Ok(instance(draft, &id).map(TxnResult::Service).into_iter().collect())
@@ -155,13 +156,13 @@ fn change_check(draft: &mut Draft, index: u64, verb: ObjectVerb, check: HealthCh
         return Ok(Vec::new());
     }
     if draft.tables.node(&node).is_none() {
-        return Err("Missing node registration".to_owned());
+        return Err(Rejection::Unregistered("node"));
     }
     if !check.service_id.is_empty() && draft.tables.instance(&node, &check.service_id).is_none() {
-        return Err("Missing service registration".to_owned());
+        return Err(Rejection::Unregistered("service"));
     }
     if id.is_empty() {
-        return Err("failed inserting check: object missing primary index".to_owned());
+        return Err(Rejection::Invalid("failed inserting check: object missing primary index".to_owned()));
     }
     draft.put_check(index, check);
     Ok(draft.tables.check(&node, &id).map(|check| TxnResult::Check(Arc::clone(check))).into_iter().collect())
@@ -181,16 +182,16 @@ fn verb_matches(verb: ObjectVerb, current: Option<u64>, wanted: u64) -> bool {
     }
 }
 
-fn stale(verb: ObjectVerb, object: &str) -> String {
+fn stale(verb: ObjectVerb, object: &str) -> Rejection {
     let verb = if is_deletion(verb) { "delete" } else { "set" };
-    format!("failed to {verb} {object}, index is stale")
+    Rejection::Stale { verb, object: object.to_owned() }
 }
 
 fn read_txn(tables: &Tables, operation: &TxnRead) -> Results {
     match operation {
         TxnRead::KvGet { key } => match tables.kv.get(key) {
             Some(entry) => Ok(vec![TxnResult::Kv(Arc::clone(entry))]),
-            None => Err(format!("key {} doesn't exist", quoted(key.as_bytes()))),
+            None => Err(Rejection::NotFound(format!("key {}", quoted(key.as_bytes())))),
         },
         TxnRead::KvGetOrEmpty { key } => {
             let empty = || Arc::new(KvEntry { key: key.clone(), ..KvEntry::default() });
@@ -201,29 +202,34 @@ fn read_txn(tables: &Tables, operation: &TxnRead) -> Results {
         }
         TxnRead::KvIndex { key, index } => match tables.kv.get(key) {
             Some(entry) if entry.modify_index == *index => Ok(without_value(tables, key)),
-            Some(entry) => Err(format!(
+            Some(entry) => Err(Rejection::Conflict(format!(
                 "failed index check for key {}, current modify index {} != {index}",
                 quoted(key.as_bytes()),
                 entry.modify_index
-            )),
-            None => Err(format!("failed to check index, key {} doesn't exist", quoted(key.as_bytes()))),
+            ))),
+            None => {
+                Err(Rejection::Conflict(format!("failed to check index, key {} doesn't exist", quoted(key.as_bytes()))))
+            }
         },
         TxnRead::KvSession { key, session } => match tables.kv.get(key) {
             Some(entry) if entry.session == *session => Ok(without_value(tables, key)),
-            Some(entry) => Err(format!(
+            Some(entry) => Err(Rejection::Conflict(format!(
                 "failed session check for key {}, current session {} != {}",
                 quoted(key.as_bytes()),
                 quoted(entry.session.as_bytes()),
                 quoted(session.as_bytes())
-            )),
-            None => Err(format!("failed to check session, key {} doesn't exist", quoted(key.as_bytes()))),
+            ))),
+            None => Err(Rejection::Conflict(format!(
+                "failed to check session, key {} doesn't exist",
+                quoted(key.as_bytes())
+            ))),
         },
         TxnRead::KvAbsent { key } if tables.kv.get(key).is_some() => {
-            Err(format!("key {} exists", quoted(key.as_bytes())))
+            Err(Rejection::Conflict(format!("key {} exists", quoted(key.as_bytes()))))
         }
         TxnRead::KvAbsent { .. } => Ok(Vec::new()),
         TxnRead::Node { .. } | TxnRead::Service { .. } | TxnRead::Check { .. } => read_object(tables, operation),
-        TxnRead::Refused { what } => Err(what.clone()),
+        TxnRead::Refused { what } => Err(Rejection::Invalid(what.clone())),
     }
 }
 
@@ -234,27 +240,28 @@ fn read_object(tables: &Tables, operation: &TxnRead) -> Results {
             let found = if id.is_empty() { tables.node(node) } else { tables.node_by_id(id) };
             found
                 .map(|node| vec![TxnResult::Node(Arc::clone(node))])
-                .ok_or(format!("node {} doesn't exist", quoted(node.as_bytes())))
+                .ok_or(Rejection::NotFound(format!("node {}", quoted(node.as_bytes()))))
         }
         TxnRead::Service { node, id } => {
             let found = tables.instance(node, id).map(|found| vec![TxnResult::Service(Arc::clone(&found.service))]);
             found.ok_or_else(|| {
-                format!("service {} on node {} doesn't exist", quoted(id.as_bytes()), quoted(node.as_bytes()))
+                Rejection::NotFound(format!("service {} on node {}", quoted(id.as_bytes()), quoted(node.as_bytes())))
             })
         }
         TxnRead::Check { node, id } => {
             let found = tables.check(node, id).map(|check| vec![TxnResult::Check(Arc::clone(check))]);
             found.ok_or_else(|| {
-                format!("check {} on node {} doesn't exist", quoted(id.as_bytes()), quoted(node.as_bytes()))
+                Rejection::NotFound(format!("check {} on node {}", quoted(id.as_bytes()), quoted(node.as_bytes())))
             })
         }
         _ => Ok(Vec::new()),
     }
 }
 
-fn check_uuid(id: &str) -> Result<(), String> {
+fn check_uuid(id: &str) -> Result<(), Rejection> {
     let is_hyphen = |at: usize| matches!(at, 8 | 13 | 18 | 23);
-    let wrong = |reason: &str| Err(format!("node lookup by ID failed, wrong UUID: {reason} for '{id}'"));
+    let wrong =
+        |reason: &str| Err(Rejection::Invalid(format!("node lookup by ID failed, wrong UUID: {reason} for '{id}'")));
     if id.is_empty() {
         return Ok(());
     }

@@ -37,7 +37,7 @@ enum RecordHandling {
 
 /// Converts the fields of a config entry, with durations in nanoseconds and all empty fields, to the stored format. The
 /// caller provides this function, because this crate does not know the fields of config entries.
-pub type EntryReader = fn(&Json) -> Result<ConfigEntry, String>;
+pub type EntryReader = fn(&Json) -> Result<ConfigEntry, Box<dyn std::error::Error + Send + Sync>>;
 
 /// Reads a snapshot into new tables.
 pub(crate) fn read(

@@ -26,11 +26,7 @@ fn entry(kind: &str, fields: &Json) -> Vec<u8> {
 }
 
 fn import(records: &[Vec<u8>]) -> Result<(Draft, Vec<&'static str>), String> {
-    let read_entry: EntryReader = |json| {
-        let kind = serde_json::from_value(json["Kind"].clone()).map_err(|error| error.to_string())?;
-        let fields = json.as_object().cloned().unwrap_or_default();
-        Ok(ConfigEntry { kind, name: "name".to_owned(), fields, create_index: 0, modify_index: 0 })
-    };
+    let read_entry: EntryReader = |json| Ok(ConfigEntry::from_document(json)?);
     let (bytes, mut inventory) = ([encode(&json!({"LastIndex": 9})), records.concat()].concat(), Inventory::default());
     let draft = read(&*bytes, &mut inventory, read_entry).map_err(|error| error.to_string())?;
     Ok((draft, inventory.rows.into_iter().filter(|(_, row)| row.is_left_out).map(|(name, _)| name).collect()))
@@ -66,8 +62,8 @@ fn newer_config_entries_are_read() {
     let records = [entry("mesh", &json!({})), entry("http-route", &route), entry("bound-api-gateway", &json!({}))];
     let (draft, left_out) = import(&records).unwrap();
     let entries: Vec<_> = draft.tables.config_entries.iter().collect();
-    assert_eq!(entries[0].fields["Status"]["Conditions"][0]["LastTransitionTime"], "2026-11-22T19:27:41.582178397Z");
-    assert_eq!((entries[1].kind.as_str(), left_out), ("mesh", vec!["ConfigEntry (bound-api-gateway)"]));
+    assert_eq!(entries[0].fields()["Status"]["Conditions"][0]["LastTransitionTime"], "2026-11-22T19:27:41.582178397Z");
+    assert_eq!((entries[1].kind().as_str(), left_out), ("mesh", vec!["ConfigEntry (bound-api-gateway)"]));
 }
 
 #[test]

@@ -18,7 +18,7 @@ impl Draft {
     /// Adds or updates a check of an existing node or service instance. An equal check changes nothing.
     pub(crate) fn put_check(&mut self, index: u64, mut check: HealthCheck) {
         if check.status.is_empty() {
-            check.status = Status::Critical.as_str().to_owned();
+            check.status = Status::Critical.into();
         }
         if let Some(node) = self.tables.node(&check.node) {
             check.node = node.node.clone();
@@ -54,7 +54,7 @@ impl Draft {
         let (tables, changes) = (&mut self.tables, &mut self.changes);
         tables.checks.insert(&key([node, id]), Arc::clone(check), changes);
         tables.attached_checks.insert(&key([node, &check.service_id, id]), Arc::clone(check), changes);
-        tables.status_checks.insert(&key([&check.status, node, id]), Arc::clone(check), changes);
+        tables.status_checks.insert(&key([check.status.as_str(), node, id]), Arc::clone(check), changes);
         if !check.service_name.is_empty() {
             tables.service_checks.insert(&key([&check.service_name, node, id]), Arc::clone(check), changes);
         }
@@ -71,7 +71,7 @@ impl Draft {
         let (node, id) = (&check.node, &check.check_id);
         let (tables, changes) = (&mut self.tables, &mut self.changes);
         tables.attached_checks.remove(&key([node, &check.service_id, id]), changes);
-        tables.status_checks.remove(&key([&check.status, node, id]), changes);
+        tables.status_checks.remove(&key([check.status.as_str(), node, id]), changes);
         tables.service_checks.remove(&key([&check.service_name, node, id]), changes);
     }
 

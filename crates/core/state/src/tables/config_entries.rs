@@ -18,14 +18,14 @@ impl Draft {
     /// Writes an entry. Returns false if a compare-and-set operation did not match. Writing an equal entry is a change,
     /// as in Consul.
     pub(crate) fn put_config_entry(&mut self, index: u64, mut entry: ConfigEntry, cas: Option<u64>) -> bool {
-        let existing = self.tables.config_entry(entry.kind, &entry.name);
+        let existing = self.tables.config_entry(entry.kind(), &entry.name);
         let current = existing.map_or(0, |existing| existing.modify_index);
         if cas.is_some_and(|cas| cas != current) {
             return false;
         }
         entry.create_index = existing.map_or(index, |existing| existing.create_index);
         entry.modify_index = index;
-        self.bump_intentions(entry.kind, index);
+        self.bump_intentions(entry.kind(), index);
         self.insert_config_entry(Arc::new(entry));
         self.bump(Table::ConfigEntries, index);
         true
@@ -33,7 +33,7 @@ impl Draft {
 
     /// Adds an entry to its tree. Indexes do not change.
     pub(crate) fn insert_config_entry(&mut self, entry: Arc<ConfigEntry>) {
-        let key = key([entry.kind.as_str(), &entry.name]);
+        let key = key([entry.kind().as_str(), &entry.name]);
         self.tables.config_entries.insert(&key, entry, &mut self.changes);
     }
 

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use crate::outcome::Rejection;
 use model::{ConfigEntry, EntryKind, Intention, IntentionSource};
 
 use super::{Draft, Tables};
@@ -21,15 +22,14 @@ impl Tables {
     }
 }
 
-/// Returns whether an entry has a source with this ID, without parsing the whole entry.
+/// Returns whether an entry has a source with this ID.
 fn holds(entry: &ConfigEntry, id: &str) -> bool {
-    let sources = entry.fields.get("Sources").and_then(model::Json::as_array).into_iter().flatten();
-    !id.is_empty() && sources.into_iter().any(|source| source.get("LegacyID").is_some_and(|own| own == id))
+    !id.is_empty() && entry.sources().iter().any(|source| source.legacy_id == id)
 }
 
 impl Draft {
     /// Writes an intention. It replaces the one with the same ID or, without an ID, the one between the same services.
-    pub(crate) fn put_intention(&mut self, index: u64, intention: &Intention) -> Result<bool, String> {
+    pub(crate) fn put_intention(&mut self, index: u64, intention: &Intention) -> Result<bool, Rejection> {
         // Logs of older versions may contain intentions of other namespaces. They are not supported, so these
         // intentions match nothing.
         if !intention.is_in_default_namespace() {
@@ -38,13 +38,13 @@ impl Draft {
         let source = intention.source();
         let destination = &intention.destination_name;
         let entry = self.tables.config_entry(EntryKind::ServiceIntentions, destination).cloned();
-        let others = entry.as_ref().map(|entry| entry.sources()).unwrap_or_default();
+        let others = entry.as_ref().map(|entry| entry.sources().to_vec()).unwrap_or_default();
         if let Some(same) = others.iter().position(|other| other.is_same_service(&source))
             && !source.legacy_id.is_empty()
             && others[same].legacy_id != source.legacy_id
         {
             let summary = entry.and_then(|entry| entry.intentions().get(same).map(Intention::summary));
-            return Err(format!("duplicate intention found: {}", summary.unwrap_or_default()));
+            return Err(Rejection::Conflict(format!("duplicate intention found: {}", summary.unwrap_or_default())));
         }
         if let Some(before) = self.tables.intention(&intention.id)
             && !before.destination_name.eq_ignore_ascii_case(destination)
@@ -63,7 +63,7 @@ impl Draft {
         }
         let existing = self.tables.config_entry(EntryKind::ServiceIntentions, &intention.destination_name);
         let mut entry = existing.map_or_else(|| intention.new_entry(), |entry| ConfigEntry::clone(entry));
-        let sources = entry.sources();
+        let sources = entry.sources().to_vec();
         entry.create_index = match entry.create_index {
             0 => intention.create_index,
             index => index.min(intention.create_index),
@@ -74,14 +74,14 @@ impl Draft {
     }
 
     /// Removes the intention with the given ID, or the one between two services.
-    pub(crate) fn delete_intention(&mut self, index: u64, wanted: &Intention) -> Result<bool, String> {
+    pub(crate) fn delete_intention(&mut self, index: u64, wanted: &Intention) -> Result<bool, Rejection> {
         let found = if wanted.id.is_empty() { Some(wanted.clone()) } else { self.tables.intention(&wanted.id) };
         match found {
             Some(found) => {
                 self.delete_source(index, &found);
                 Ok(true)
             }
-            None => Err(format!("Cannot delete non-existent intention: '{}'", wanted.id)),
+            None => Err(Rejection::Conflict(format!("Cannot delete non-existent intention: '{}'", wanted.id))),
         }
     }
 
@@ -91,7 +91,7 @@ impl Draft {
         let Some(mut entry) = self.tables.config_entry(kind, destination).map(|entry| ConfigEntry::clone(entry)) else {
             return;
         };
-        let (gone, mut sources) = (intention.source(), entry.sources());
+        let (gone, mut sources) = (intention.source(), entry.sources().to_vec());
         let before = sources.len();
         sources.retain(|source| !source.is_same_service(&gone));
         if sources.is_empty() {

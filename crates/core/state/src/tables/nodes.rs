@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::outcome::Rejection;
 use model::{Node, NodeId, NodeName, Registration, SERF_CHECK_ID};
 
 use super::{Draft, Tables};
@@ -26,13 +27,13 @@ impl Tables {
     }
 
     /// Checks whether the node of a registration can be written, and returns its effect.
-    pub(crate) fn plan_node(&self, registration: &Registration) -> Result<NodePlan, String> {
+    pub(crate) fn plan_node(&self, registration: &Registration) -> Result<NodePlan, Rejection> {
         let by_name = self.node(&registration.node);
         if by_name.is_some_and(|node| registration.skip_node_update || is_same_node(node, registration)) {
             return Ok(NodePlan::Keep);
         }
         if registration.node.is_empty() {
-            return Err("failed inserting node: Must provide node".to_owned());
+            return Err(Rejection::Invalid("failed inserting node: Must provide node".to_owned()));
         }
         if registration.id.is_empty() {
             return Ok(NodePlan::Put { renamed_from: None });
@@ -49,18 +50,23 @@ impl Tables {
 
     /// Returns an error if a healthy node with another ID has the same name. A node without an ID gives up its name to
     /// a new node with an ID, but not to one that is being renamed.
-    fn check_name_is_free(&self, registration: &Registration, holder: &Node, is_renamed: bool) -> Result<(), String> {
+    fn check_name_is_free(
+        &self,
+        registration: &Registration,
+        holder: &Node,
+        is_renamed: bool,
+    ) -> Result<(), Rejection> {
         let may_take_over = holder.id.eq_ignore_ascii_case(&registration.id) || (holder.id.is_empty() && !is_renamed);
         let is_well = self.checks.get(&key([&holder.node, SERF_CHECK_ID])).is_some_and(|check| !check.is_critical());
         if may_take_over || !is_well {
             return Ok(());
         }
         let address = if is_renamed { format!(" ({})", registration.address) } else { String::new() };
-        Err(format!(
+        Err(Rejection::Conflict(format!(
             "failed inserting node: Error while renaming Node ID: \"{}\"{address}: Node name {} is reserved by node {} \
              with name {} ({})",
             registration.id, registration.node, holder.id, holder.node, holder.address
-        ))
+        )))
     }
 }
 

@@ -102,7 +102,7 @@ impl Draft {
     /// Sets the status of the checks that follow a session: those of type `session` on its node that refer to it.
     fn refresh_session_checks(&mut self, index: u64, session: &Session, status: Status) {
         let follows = |check: &&Arc<HealthCheck>| {
-            let named = check.definition.get("SessionName").and_then(|name| name.as_str()).unwrap_or_default();
+            let named = check.definition.session_name.as_str();
             check.kind == "session" && !named.is_empty() && named == session.name
         };
         let found: Vec<Arc<HealthCheck>> =
@@ -110,7 +110,7 @@ impl Draft {
         let state = if status == Status::Passing { "in force" } else { "invalid" };
         for check in found {
             let output = format!("Session '{}' is {state}", session.name);
-            let status = status.as_str().to_owned();
+            let status = status.into();
             self.put_check(index, HealthCheck { status, output, ..HealthCheck::clone(&check) });
         }
     }

@@ -233,6 +233,12 @@ impl View {
         self.tables.config_entry(kind, name)
     }
 
+    /// Returns the fields of a config entry.
+    #[must_use]
+    pub fn entry<T: model::entry::EntryFields>(&self, name: &str) -> Option<&T> {
+        self.config_entry(T::KIND, name)?.get()
+    }
+
     /// Returns the config entries of a kind, sorted by name.
     pub fn config_entries_of(&self, kind: EntryKind) -> impl Iterator<Item = &Arc<ConfigEntry>> {
         self.tables.config_entries.prefix(&key([kind.as_str()]))

@@ -36,9 +36,9 @@ fn registration() -> Registration {
         checks: vec![HealthCheck {
             node: "n1".into(),
             check_id: "alive".into(),
-            status: "passing".to_owned(),
+            status: "passing".into(),
             service_id: "web-1".into(),
-            definition: serde_json::json!({"Interval": "10s"}),
+            definition: serde_json::from_value(serde_json::json!({"Interval": "10s"})).unwrap(),
             ..HealthCheck::default()
         }],
         skip_node_update: false,
@@ -155,7 +155,7 @@ fn mesh_ca() -> MeshCa {
 fn entry() -> ConfigEntry {
     let fields = serde_json::json!({"Protocol": "http", "MeshGateway": {"Mode": "local"}});
     let serde_json::Value::Object(fields) = fields else { panic!("not an object") };
-    ConfigEntry { kind: EntryKind::ServiceDefaults, name: "web".to_owned(), fields, create_index: 0, modify_index: 0 }
+    ConfigEntry::from_fields(EntryKind::ServiceDefaults, "web", &serde_json::Value::Object(fields)).unwrap()
 }
 
 fn intention() -> Intention {
@@ -163,7 +163,7 @@ fn intention() -> Intention {
         id: "55555555-2222-3333-4444-555555555555".to_owned(),
         source_name: "web".to_owned(),
         destination_name: "*".to_owned(),
-        action: "deny".to_owned(),
+        action: "deny".into(),
         precedence: 8,
         created_at: "2020-01-02T03:04:05Z".to_owned(),
         ..Intention::default()

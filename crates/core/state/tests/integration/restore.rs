@@ -135,8 +135,8 @@ fn a_raft_snapshot_during_a_restore_includes_its_chunks() {
     }
 }
 
-fn no_entries(_: &model::Json) -> Result<model::ConfigEntry, String> {
-    Err("none here".to_owned())
+fn no_entries(_: &model::Json) -> Result<model::ConfigEntry, Box<dyn std::error::Error + Send + Sync>> {
+    Err("none here".into())
 }
 
 proptest! {

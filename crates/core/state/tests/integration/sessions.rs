@@ -27,7 +27,7 @@ impl Fixture {
 
     fn check(&mut self, node: &str, id: &str, status: &str) {
         let check =
-            HealthCheck { node: node.into(), check_id: id.into(), status: status.to_owned(), ..HealthCheck::default() };
+            HealthCheck { node: node.into(), check_id: id.into(), status: status.into(), ..HealthCheck::default() };
         let registration = Registration {
             node: node.into(),
             address: "10.0.0.1".to_owned(),
@@ -209,7 +209,7 @@ fn checks_of_type_session_follow_the_session_that_they_name() {
         node: "n1".into(),
         check_id: "leader".into(),
         kind: "session".to_owned(),
-        definition: serde_json::json!({"SessionName": "lead"}),
+        definition: serde_json::from_value(serde_json::json!({"SessionName": "lead"})).unwrap(),
         ..HealthCheck::default()
     };
     let registration = Registration {
@@ -223,7 +223,7 @@ fn checks_of_type_session_follow_the_session_that_they_name() {
         let view = fixture.view();
         view.checks_on("n1").find(|check| *check.check_id == *"leader").expect("registered").status.clone()
     };
-    assert_eq!(status(&fixture), "critical");
+    assert_eq!(status(&fixture), model::Status::Critical);
     let session = |id: &str, name: &str| Session {
         id: id.into(),
         name: name.to_owned(),
@@ -231,9 +231,9 @@ fn checks_of_type_session_follow_the_session_that_they_name() {
         ..Session::default()
     };
     fixture.create(session(OTHER, "other"));
-    assert_eq!(status(&fixture), "critical");
+    assert_eq!(status(&fixture), model::Status::Critical);
     fixture.create(session(SESSION, "lead"));
-    assert_eq!(status(&fixture), "passing");
+    assert_eq!(status(&fixture), model::Status::Passing);
     fixture.apply(&Command::SessionDestroy { id: SESSION.into() });
-    assert_eq!(status(&fixture), "critical");
+    assert_eq!(status(&fixture), model::Status::Critical);
 }

@@ -29,7 +29,7 @@ fn register(store: &mut Store, index: u64, node: &str, service: &str) {
     let check = |id: &str, service: &str| HealthCheck {
         node: node.into(),
         check_id: id.into(),
-        status: "passing".to_owned(),
+        status: "passing".into(),
         service_id: service.into(),
         ..HealthCheck::default()
     };

@@ -39,7 +39,7 @@ pub(super) fn convert(resource: &Value, cluster: &str, conversion: &mut Conversi
         Ok(parsed) => parsed,
         Err(error) => return conversion.lose(input, error, true),
     };
-    let ConfigEntry { kind, name, fields, .. } = &parsed.entry;
+    let (kind, name, fields) = (parsed.entry.kind(), &parsed.entry.name, &parsed.entry.body);
     if let Some(refusal) = parsed.refusal().or_else(|| model::protection::entry_refusal(&parsed.entry)) {
         return conversion.lose(input, refusal, true);
     }
@@ -72,8 +72,8 @@ fn read(resource: &Value, kind: EntryKind) -> Result<config::ParsedEntry, String
 /// Returns a name that Kubernetes accepts, such as `service-defaults.web`.
 fn resource_name(entry: &ConfigEntry) -> String {
     if entry.name == "*" {
-        return format!("{}.all.services", entry.kind);
+        return format!("{}.all.services", entry.kind());
     }
     let name = entry.name.to_lowercase().replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
-    format!("{}.{}", entry.kind, name.trim_matches('-'))
+    format!("{}.{}", entry.kind(), name.trim_matches('-'))
 }

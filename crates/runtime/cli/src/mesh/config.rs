@@ -76,7 +76,7 @@ fn write(parsed: &Parsed) -> Outcome {
     }
     let err = parsed_entry.warning().map(|warning| format!("Warning: {warning}\n")).unwrap_or_default();
     let entry = parsed_entry.entry;
-    let rendered = format!("{}/{}", entry.kind, entry.name);
+    let rendered = format!("{}/{}", entry.kind(), entry.name);
     let body = serde_json::to_value(&entry)
         .map_err(|error| Failure::new(format!("Failed to encode the config entry: {error}")))?;
     let index = parsed.uint("modify-index").unwrap_or_default().to_string();
@@ -130,7 +130,7 @@ fn delete(parsed: &Parsed) -> Outcome {
             let read = ::config::parse_entry(&String::from_utf8_lossy(&bytes));
             let entry =
                 read.map_err(|error| Failure::new(format!("Failed to decode config entry input: {error}")))?.entry;
-            (entry.kind.to_string(), entry.name)
+            (entry.kind().to_string(), entry.name)
         }
         None => (required_flag(parsed, "kind")?.to_owned(), required_flag(parsed, "name")?.to_owned()),
     };

@@ -204,7 +204,7 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap, String
     if !parsed.is_set("no-central-config") {
         registration = with_defaults(client, registration).await?;
     }
-    let is_gateway = registration["Kind"] != model::CONNECT_PROXY;
+    let is_gateway = registration["Kind"] != model::ServiceKind::ConnectProxy.as_str();
     let service = if is_gateway { &registration["Service"] } else { &registration["Proxy"]["DestinationServiceName"] };
     let admin = parsed.text("admin-bind").unwrap_or("localhost:19000");
     // Without a host, the interface must not be open to the network.
@@ -302,7 +302,9 @@ fn prometheus(parsed: &Parsed) -> Result<Prometheus, String> {
 
 /// Returns the address of the readiness endpoint. Gateways with listeners on other ports have it at their `-address`.
 fn ready_address(parsed: &Parsed, registration: &Json) -> Result<Option<SocketAddr>, String> {
-    let is_edge = [model::INGRESS_GATEWAY, model::API_GATEWAY].iter().any(|kind| registration["Kind"] == *kind);
+    let is_edge = [model::ServiceKind::IngressGateway.as_str(), model::ServiceKind::ApiGateway.as_str()]
+        .iter()
+        .any(|kind| registration["Kind"] == *kind);
     let (host, port) = match (port(parsed, "envoy-ready-bind-port")?, parsed.text("address")) {
         (Some(port), _) => (parsed.text("envoy-ready-bind-address").unwrap_or("127.0.0.1").to_owned(), port),
         (None, Some(address)) if is_edge => gateway::split(address)?,

@@ -1,7 +1,7 @@
 //! Gateways of `consul connect envoy -gateway` and `consul connect proxy -gateway`: their registration with the agent.
 
 use client::{Client, Method, QueryOptions};
-use model::{API_GATEWAY, INGRESS_GATEWAY, Json, MESH_GATEWAY, TERMINATING_GATEWAY};
+use model::{Json, ServiceKind};
 use proxy::join;
 use proxy::registration::services;
 use serde_json::json;
@@ -44,12 +44,12 @@ pub(super) const DEREGISTER: Flag = Flag::new(
 );
 
 /// Returns the service kind of a gateway.
-fn kind_of(name: &str) -> Result<&'static str, String> {
+fn kind_of(name: &str) -> Result<ServiceKind, String> {
     match name {
-        "api" => Ok(API_GATEWAY),
-        "ingress" => Ok(INGRESS_GATEWAY),
-        "mesh" => Ok(MESH_GATEWAY),
-        "terminating" => Ok(TERMINATING_GATEWAY),
+        "api" => Ok(ServiceKind::ApiGateway),
+        "ingress" => Ok(ServiceKind::IngressGateway),
+        "mesh" => Ok(ServiceKind::MeshGateway),
+        "terminating" => Ok(ServiceKind::TerminatingGateway),
         _ => Err(format!("-gateway {name:?} is not one of: api, ingress, mesh, terminating")),
     }
 }
@@ -58,9 +58,9 @@ fn kind_of(name: &str) -> Result<&'static str, String> {
 pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result<String, String> {
     let kind = kind_of(name)?;
     if !parsed.is_set("register") {
-        return registered(client, kind).await;
+        return registered(client, kind.as_str()).await;
     }
-    let service = parsed.text("service").unwrap_or(kind);
+    let service = parsed.text("service").unwrap_or(kind.as_str());
     let id = parsed.text("proxy-id").unwrap_or(service);
     let (host, port) = match parsed.text("address") {
         Some(address) => split(address)?,
@@ -78,7 +78,7 @@ pub(super) async fn find(client: &Client, parsed: &Parsed, name: &str) -> Result
     let settings = (!addresses.is_null()).then(|| json!({"Config": config}));
     // The registered address may belong to a load balancer.
     let bound = addresses.as_object().filter(|all| all.len() == 1).and_then(|all| all.values().next());
-    let checked = match bound.filter(|_| matches!(kind, MESH_GATEWAY | TERMINATING_GATEWAY)) {
+    let checked = match bound.filter(|_| matches!(kind, ServiceKind::MeshGateway | ServiceKind::TerminatingGateway)) {
         Some(bound) => join(bound["Address"].as_str().unwrap_or_default(), bound["Port"].as_i64().unwrap_or_default()),
         None => join(&host, port.into()),
     };
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn other_gateways_are_refused() {
-        assert_eq!(kind_of("ingress"), Ok(INGRESS_GATEWAY));
+        assert_eq!(kind_of("ingress"), Ok(ServiceKind::IngressGateway));
         assert!(kind_of("x").unwrap_err().contains("api, ingress, mesh, terminating"));
     }
 }

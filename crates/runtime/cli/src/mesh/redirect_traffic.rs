@@ -96,7 +96,7 @@ pub(super) fn port(parsed: &Parsed, flag: &str) -> Result<Option<u16>, String> {
 
 async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<Ports, String> {
     let registration = with_defaults(client, registration(parsed, client, id).await?).await?;
-    if registration["Kind"] != model::CONNECT_PROXY {
+    if registration["Kind"] != model::ServiceKind::ConnectProxy.as_str() {
         return Err(format!("the service {id:?} is not a sidecar proxy"));
     }
     let (settings, config) = (&registration["Proxy"], &registration["Proxy"]["Config"]);
@@ -104,17 +104,17 @@ async fn registered_ports(parsed: &Parsed, client: &Client, id: &str) -> Result<
     let metrics = ["envoy_prometheus_bind_addr", "envoy_stats_bind_addr"].into_iter();
     let metrics = metrics.filter_map(|name| xds::bootstrap::bind_address(setting(config, name).as_str()?));
     let mut plain: BTreeSet<u16> = metrics.map(|address| address.port()).collect();
-    let ProxySettings { expose, destination_service_id, .. } = decode(settings).map_err(|error| error.to_string())?;
-    plain.extend(expose.paths.iter().filter_map(|path| u16::try_from(path.listener_port).ok()));
-    if settings["Expose"]["Checks"] == true && parsed.text("node-name").is_none() {
+    let proxy: ProxySettings = decode(settings).map_err(|error| error.to_string())?;
+    plain.extend(proxy.expose.paths.iter().filter_map(|path| u16::try_from(path.listener_port).ok()));
+    if proxy.expose.checks && parsed.text("node-name").is_none() {
         let checks = read(client, "/v1/agent/checks", "").await?.unwrap_or_default();
         let checks = checks.as_object().into_iter().flatten().map(|(_, check)| check);
-        let own = checks.filter(|check| check["ServiceID"] == destination_service_id.as_str());
+        let own = checks.filter(|check| check["ServiceID"] == proxy.destination_service_id.as_str());
         plain.extend(own.filter_map(|check| open(&check["ExposedPort"])));
     }
     let inbound = open(&setting(config, "bind_port")).or_else(|| open(&registration["Port"]));
     let inbound = inbound.ok_or_else(|| format!("the proxy {id:?} has no port"))?;
-    Ok(Ports { inbound, outbound: xds::outbound_port(settings), plain })
+    Ok(Ports { inbound, outbound: xds::outbound_port(&proxy), plain })
 }
 
 /// Returns the rules in the language of `nft`. Each value is parsed first, so that none can add rules.

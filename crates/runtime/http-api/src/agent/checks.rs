@@ -5,8 +5,8 @@ use local::StandaloneCheckSpec;
 use model::{CheckId, Json};
 use server::acl::rows::can_read;
 
-use super::body_schemas::{CheckBody, STANDALONE_CHECK, Update};
 use super::{authorize, registered, tail_text};
+use crate::decode;
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
 
@@ -58,8 +58,10 @@ pub async fn checks(call: &Call<'_>) -> Answer {
 /// `PUT /v1/agent/check/register`
 pub async fn register_check(call: &mut Call<'_>) -> Answer {
     call.refuse_namespace()?;
-    let body: CheckBody = call.take_json(&STANDALONE_CHECK).await?;
-    let mut spec = StandaloneCheckSpec::from(body);
+    let body = call.take_body().await?;
+    let mut body = lenient::Node::parse(&body)?;
+    let (service_id, token) = (decode::take(&mut body, "ServiceID")?, decode::take(&mut body, "Token")?);
+    let mut spec = StandaloneCheckSpec { service_id, token, check: decode::read_definition(&body)? };
     if spec.token.secret().is_empty() {
         spec.token = call.token();
     }
@@ -89,9 +91,19 @@ pub async fn set_check(call: &Call<'_>, status: &'static str) -> Answer {
 /// `PUT /v1/agent/check/update/:id`
 pub async fn update_check(call: &mut Call<'_>) -> Answer {
     call.refuse_namespace()?;
-    let update: Update = call.json().await?;
+    let update: CheckUpdate = call.json().await?;
     let id = CheckId::from(tail_text(call));
     let author = authorize::of_check(call, &id).await?;
     call.state.agent.local.update_ttl(&id, &update.status, &update.output, &author).await?;
     registered(call).await
+}
+
+/// New result of a TTL check.
+#[derive(Debug, Default, serde::Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub(crate) struct CheckUpdate {
+    /// `passing`, `warning` or `critical`.
+    status: String,
+    /// Output.
+    output: String,
 }

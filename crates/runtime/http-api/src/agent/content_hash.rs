@@ -4,8 +4,7 @@
 //! map or structure combines its (name, value) pairs with XOR, and a structure adds the hash of its type name. Missing
 //! values count as the number 0. The result is tested against the value in the tests of Consul's Go client.
 
-use model::{Json, NodeService};
-use serde_json::json;
+use model::{AgentService, Json};
 
 /// Type name of a structure with its fields and their types.
 type Shape = (&'static str, &'static [(&'static str, Kind)]);
@@ -124,27 +123,10 @@ const SERVICE: Shape = (
     ],
 );
 
-/// Returns the hash in Consul's format: hexadecimal without leading zeros. `proxy` and `connect` are the values
-/// returned by the agent.
+/// Returns the hash in Consul's format: hexadecimal without leading zeros.
 #[must_use]
-pub fn content_hash(service: &NodeService, proxy: Option<&Json>, connect: Option<&Json>) -> String {
-    let rendered = json!({
-        "Kind": service.kind,
-        "ID": service.id,
-        "Service": service.service,
-        "Tags": service.tags,
-        "Meta": service.meta,
-        "Port": service.port,
-        "Ports": service.ports,
-        "SocketPath": service.socket_path,
-        "Address": service.address,
-        "TaggedAddresses": service.tagged_addresses,
-        "Weights": service.weights,
-        "EnableTagOverride": service.enable_tag_override,
-        "Proxy": proxy,
-        "Connect": connect,
-    });
-    format!("{:x}", of(Struct(&SERVICE), &rendered))
+pub fn content_hash(service: &AgentService<'_>) -> String {
+    format!("{:x}", of(Struct(&SERVICE), &model::to_value(service)))
 }
 
 /// Returns the 64-bit FNV-1 hash (Fowler, Noll, Vo).
@@ -202,7 +184,20 @@ fn free(value: &Json) -> u64 {
 mod tests {
     use model::TextMap;
 
+    use model::{NodeService, ServiceKind};
+    use serde_json::json;
+
     use super::*;
+
+    fn hash(service: &NodeService, proxy: Option<&Json>, connect: Option<&Json>) -> String {
+        let mut service = service.clone();
+        if let Some(proxy) = proxy {
+            (service.kind, service.proxy) =
+                (ServiceKind::ConnectProxy.into(), serde_json::from_value(proxy.clone()).unwrap());
+        }
+        service.connect = serde_json::from_value(json!(connect)).unwrap();
+        content_hash(&AgentService::new(&service, "dc1"))
+    }
 
     fn foo() -> NodeService {
         NodeService {
@@ -217,22 +212,22 @@ mod tests {
 
     #[test]
     fn the_hash_is_consuls() {
-        assert_eq!(content_hash(&foo(), None, None), "1d5d568c14309fa8");
+        assert_eq!(hash(&foo(), None, None), "1d5d568c14309fa8");
     }
 
     #[test]
     fn every_part_counts() {
-        let mut hashes = vec![content_hash(&foo(), None, None)];
+        let mut hashes = vec![hash(&foo(), None, None)];
         let mut other = foo();
         other.tags.reverse();
-        hashes.push(content_hash(&other, None, None));
+        hashes.push(hash(&other, None, None));
         other.meta = Some(TextMap::from([("a".to_owned(), "1".to_owned())]));
-        hashes.push(content_hash(&other, None, None));
-        hashes.push(content_hash(&other, Some(&json!({"DestinationServiceName": "web"})), None));
-        hashes.push(content_hash(&other, Some(&json!({"Config": {"a": 1}})), None));
-        hashes.push(content_hash(&other, None, Some(&json!({"Native": true}))));
+        hashes.push(hash(&other, None, None));
+        hashes.push(hash(&other, Some(&json!({"DestinationServiceName": "web"})), None));
+        hashes.push(hash(&other, Some(&json!({"Config": {"a": 1}})), None));
+        hashes.push(hash(&other, None, Some(&json!({"Native": true}))));
         other.ports = vec![model::ServicePort { name: "http".to_owned(), port: 8000, default: true }];
-        hashes.push(content_hash(&other, None, None));
+        hashes.push(hash(&other, None, None));
         let count = hashes.len();
         hashes.sort();
         hashes.dedup();

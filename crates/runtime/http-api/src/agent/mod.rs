@@ -1,7 +1,7 @@
 //! `/v1/agent`: the contacted agent, its members, services and checks.
 
 mod authorize;
-mod body_schemas;
+
 mod checks;
 mod content_hash;
 mod context;
@@ -21,10 +21,11 @@ pub use services::{
     service_maintenance, services,
 };
 
+pub(crate) use checks::CheckUpdate;
 use http::StatusCode;
 use local::{LocalError, ServiceSpec};
 
-use super::decode::decode;
+use super::decode::{read, read_definition};
 use super::extract::{Call, parse_bool};
 use super::reply::{Answer, Failure, Reply};
 
@@ -37,9 +38,11 @@ impl From<LocalError> for Failure {
 
 /// Decodes a body as a service definition and as a check definition, for fuzzing.
 pub fn read_definitions(body: &[u8]) {
-    let _ = decode::<ServiceSpec>(body, &body_schemas::SERVICE);
-    let _ = decode::<body_schemas::CheckBody>(body, &body_schemas::STANDALONE_CHECK);
-    let _ = super::decode::read::<body_schemas::Update>(body);
+    if let Ok(body) = lenient::Node::parse(body) {
+        let _ = read_definition::<ServiceSpec>(&body);
+        let _ = read_definition::<local::CheckSpec>(&body);
+    }
+    let _ = read::<CheckUpdate>(body);
 }
 
 /// Returns the empty response to a successful change.

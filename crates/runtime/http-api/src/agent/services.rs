@@ -6,12 +6,11 @@ use acl::{Level, Resource};
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, StatusCode};
 use local::{Registry, ServiceSpec};
-use model::{HealthCheck, NodeService, ServiceId, Token};
+use model::{AgentService, HealthCheck, NodeService, ServiceId, Token};
 use server::acl::Caller;
 use tokio::time::Instant;
 
-use super::body_schemas::SERVICE;
-use super::views::{HealthView, ServiceView, aggregate, check_of_health};
+use super::views::{HealthView, aggregate, check_of_health, with_hash};
 use super::{authorize, enable_of, registered, tail_text};
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
@@ -36,7 +35,7 @@ pub async fn services(call: &Call<'_>) -> Answer {
             if !caller.allows(Resource::Service, &*entry.service.service, Level::Read) {
                 continue;
             }
-            let view = serde_json::to_value(ServiceView::new(&entry.service, &call.state.datacenter))
+            let view = serde_json::to_value(AgentService::new(&entry.service, &call.state.datacenter))
                 .map_err(|error| Failure::internal(error.to_string()))?;
             if filter.as_ref().is_none_or(|filter| filter.takes(&view)) {
                 rendered.insert(id.to_string(), view);
@@ -64,7 +63,7 @@ pub async fn service(call: &Call<'_>) -> Answer {
         let caller = call.caller().await?;
         let found = local.with_registry(|registry| {
             let entry = registry.services().get(id.as_str())?;
-            let (view, hash) = ServiceView::new(&entry.service, &call.state.datacenter).with_hash(&entry.service);
+            let (view, hash) = with_hash(AgentService::new(&entry.service, &call.state.datacenter));
             let allowed = caller.require(Resource::Service, &*entry.service.service, Level::Read);
             Some((allowed.map_err(Failure::from).and_then(|()| Reply::json_of(&view)), hash))
         });
@@ -85,7 +84,7 @@ pub async fn service(call: &Call<'_>) -> Answer {
 /// `PUT /v1/agent/service/register`
 pub async fn register_service(call: &mut Call<'_>) -> Answer {
     call.refuse_namespace()?;
-    let mut spec: ServiceSpec = call.take_json(&SERVICE).await?;
+    let mut spec: ServiceSpec = crate::decode::read_definition(&lenient::Node::parse(&call.take_body().await?)?)?;
     if spec.token == Token::default() {
         spec.token = call.token();
     }
@@ -228,7 +227,7 @@ fn health_of<'a>(
         |check: &&HealthCheck| !check.service_id.is_empty() || caller.allows(Resource::Node, &*check.node, Level::Read);
     HealthView {
         aggregated_status: aggregate(checks.iter().copied()),
-        service: Some(ServiceView::new(service, datacenter)),
+        service: Some(AgentService::new(service, datacenter)),
         checks: Some(checks.into_iter().filter(is_visible).map(check_of_health).collect()),
     }
 }

@@ -1,10 +1,10 @@
 //! `/v1/discovery-chain`.
 
-use model::{Json, ServiceName};
+use model::{MeshGatewayConfig, Nanos, ServiceName};
 use serde::Deserialize;
 use server::request::{MeshQuery, Overrides, Query};
 
-use crate::decode::{nanos, read};
+use crate::decode::read;
 use crate::extract::Call;
 use crate::reply::{Answer, Failure};
 
@@ -22,26 +22,19 @@ pub async fn compile(call: &mut Call<'_>) -> Answer {
     Ok(call.mark_uncached(reply))
 }
 
-#[derive(Default, Deserialize)]
+/// Settings of the caller that replace those in config entries.
+#[derive(Default, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
-struct Body {
+pub(crate) struct ChainOverrides {
     override_protocol: String,
-    override_connect_timeout: Json,
-    override_mesh_gateway: MeshGateway,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct MeshGateway {
-    mode: String,
+    override_connect_timeout: Nanos,
+    override_mesh_gateway: MeshGatewayConfig,
 }
 
 fn read_overrides(body: &[u8]) -> Result<Overrides, Failure> {
     let wrong = |error: String| Failure::bad_request(format!("Bad request: Request decoding failed: {error}"));
-    let given: Body = read(body).map_err(|error| wrong(error.to_string()))?;
-    let connect_timeout = nanos(&(&given.override_connect_timeout).into()).map_err(|error| {
-        wrong(format!("1 error(s) decoding:\n\n* error decoding 'OverrideConnectTimeout': {error}"))
-    })?;
+    let given: ChainOverrides = read(body).map_err(|error| wrong(error.to_string()))?;
+    let connect_timeout = given.override_connect_timeout.0;
     let mesh_gateway = given.override_mesh_gateway.mode;
     if !matches!(mesh_gateway.as_str(), "" | "none" | "local" | "remote") {
         return Err(Failure::bad_request("Invalid OverrideMeshGateway.Mode parameter"));

@@ -2,12 +2,12 @@
 
 use connect_ca::{DISABLED, Identity};
 use http::{HeaderName, HeaderValue, StatusCode};
-use model::{CaRoot, Json};
+use model::{CaRoot, FreeForm, Json, TextMap};
 use server::request::{CaChange, MeshQuery, MeshWrite, Query};
 use tokio::time::Instant;
 
 use super::{read_json, send_request};
-use crate::decode::{Shape, Struct, decode, field, object};
+use crate::decode::read;
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
 
@@ -61,21 +61,13 @@ pub async fn configuration(call: &mut Call<'_>) -> Answer {
     reply.ok_or_else(|| Failure::internal(DISABLED))
 }
 
-static CHANGE: Struct = object(&[
-    field("ClusterID", Shape::Text),
-    field("Provider", Shape::Text),
-    field("Config", Shape::Map(&Shape::Any)),
-    field("State", Shape::TEXT_MAP),
-    field("ForceWithoutCrossSigning", Shape::Bool),
-    field("CreateIndex", Shape::Uint),
-    field("ModifyIndex", Shape::Uint),
-]);
-
 /// Changes the configuration of the certificate authority.
 pub async fn configure(call: &mut Call<'_>) -> Answer {
     let body = call.take_body().await?;
     let wrong = |error| Failure::bad_request(format!("Bad request: Request decode failed: {error}"));
-    let change: CaChange = decode(&body, &CHANGE).map_err(wrong)?;
+    let CaBody { provider, config, state, force_without_cross_signing } = read(&body).map_err(wrong)?;
+    let (config, state) = (Json::clone(&config), state.as_ref().map(model::to_value));
+    let change = CaChange { provider, config, state, force_without_cross_signing };
     if call.write_in(call.query.text("dc"), MeshWrite::SetCa(change).into()).await? {
         return Ok(Reply::empty(StatusCode::OK));
     }
@@ -116,4 +108,18 @@ pub async fn leaf(call: &mut Call<'_>) -> Answer {
         return Ok(reply.with_header(name, HeaderValue::from_static("MISS")));
     }
     Ok(reply.with_header(name, HeaderValue::from_static("HIT")).with_header(http::header::AGE, HeaderValue::from(0)))
+}
+
+/// Change of the certificate authority.
+#[derive(Default, serde::Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub(crate) struct CaBody {
+    /// `consul` or `vault`.
+    provider: String,
+    /// Settings of the provider.
+    config: FreeForm,
+    /// State of the provider, which must be the current one.
+    state: Option<TextMap>,
+    /// Do not cross-sign the new root with the previous one.
+    force_without_cross_signing: bool,
 }

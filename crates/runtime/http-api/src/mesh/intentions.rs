@@ -3,80 +3,50 @@
 use std::time::SystemTime;
 
 use http::{HeaderName, HeaderValue, StatusCode};
-use model::{DEFAULT_NAMESPACE, Intention, IntentionSide, Json};
+use lenient::Node;
+use model::entry::Permission;
+use model::{DEFAULT_NAMESPACE, EntryKind, Intention, IntentionSide, Json};
 use serde::Deserialize;
 use serde_json::json;
+use server::mesh::IntentionVerdict;
 use server::request::{IntentionCheck, MeshQuery, MeshWrite};
 use uuid::Uuid;
 
 use super::{read_json, send_request};
-use crate::decode::{Shape, Struct, decode_strictly, field, is_default_tenancy};
+use crate::decode;
 use crate::extract::Call;
 use crate::reply::{Answer, Failure, Reply};
 
 const BAD_ID: &str = "failed intention lookup: index error: UUID must be 36 characters";
 
-static INTENTION: Struct = Struct {
-    fields: &[
-        field("ID", Shape::Text),
-        field("Description", Shape::Text),
-        field("SourceNS", Shape::Text),
-        field("SourceName", Shape::Text),
-        field("DestinationNS", Shape::Text),
-        field("DestinationName", Shape::Text),
-        field("SourceType", Shape::Text),
-        field("Action", Shape::Text),
-        field("Permissions", Shape::Any),
-        field("JWT", Shape::Any),
-        field("DryRun", Shape::Bool),
-        field("SourcePeer", Shape::Text),
-        field("SourcePartition", Shape::Text),
-        field("SourceSamenessGroup", Shape::Text),
-        field("DestinationPartition", Shape::Text),
-        field("DefaultAddr", Shape::Text),
-        field("DefaultPort", Shape::Int),
-        field("Meta", Shape::TEXT_MAP),
-        field("Precedence", Shape::Int),
-        field("CreatedAt", Shape::Text),
-        field("UpdatedAt", Shape::Text),
-        field("Hash", Shape::Any),
-        field("CreateIndex", Shape::Uint),
-        field("ModifyIndex", Shape::Uint),
-    ],
-    finish: Some(|intention| {
-        // Ignore the fields that the servers set.
-        for created in ["Hash", "CreatedAt", "UpdatedAt", "Precedence", "CreateIndex", "ModifyIndex"] {
-            intention.remove(created);
-        }
-    }),
-};
-
 async fn take(call: &mut Call<'_>) -> Result<Intention, Failure> {
     let body = call.take_body().await?;
     let wrong = |error: lenient::Error| Failure::internal(format!("Failed to decode request body: {error}"));
-    let given: Json = decode_strictly(&body, &INTENTION).map_err(wrong)?;
-    let is_other = |field: &&str| !is_default_tenancy(given[*field].as_str().unwrap_or_default());
-    if let Some(field) = ["SourcePartition", "DestinationPartition"].into_iter().find(is_other) {
-        return Err(Failure::bad_request(format!("{field}: partitions are a Consul Enterprise feature; leave it out")));
+    let mut given = Node::parse(&body).map_err(wrong)?;
+    decode::discard(&mut given, &["Hash", "CreatedAt", "UpdatedAt", "Precedence", "CreateIndex", "ModifyIndex"]);
+    for field in ["SourcePartition", "DestinationPartition"] {
+        if !decode::is_default_tenancy(&decode::take::<String>(&mut given, field).map_err(wrong)?) {
+            return Err(Failure::bad_request(format!(
+                "{field}: partitions are a Consul Enterprise feature; leave it out"
+            )));
+        }
     }
-    let mut intention: Intention =
-        serde_json::from_value(given).map_err(|error| wrong(serde::de::Error::custom(error)))?;
-    if !intention.permissions.is_null() {
-        intention.permissions = read_permissions(&intention).map_err(Failure::bad_request)?;
-    }
+    let permissions = decode::take(&mut given, "Permissions").map_err(wrong)?;
+    let mut intention: Intention = decode::rest_strictly(&given).map_err(wrong)?;
+    intention.permissions = read_permissions(permissions)?;
     intention.updated_at = humantime::format_rfc3339_nanos(SystemTime::now()).to_string();
     Ok(intention)
 }
 
-/// Converts permissions to the format of config entries.
-fn read_permissions(intention: &Intention) -> Result<Json, String> {
-    let source = json!({"Name": intention.source_name, "Permissions": intention.permissions});
-    let entry = json!({"Kind": "service-intentions", "Name": intention.destination_name, "Sources": [source]});
-    let parsed = ::config::read_entry(&entry).map_err(|error| error.to_string())?;
+/// Reads permissions with the rules of config entries.
+fn read_permissions(permissions: Json) -> Result<Vec<Permission>, Failure> {
+    let source = Json::from_iter([("Permissions", permissions)]);
+    let entry = json!({"Kind": EntryKind::ServiceIntentions, "Sources": [source]});
+    let parsed = ::config::read_entry(&entry).map_err(|error| Failure::bad_request(error.to_string()))?;
     if let Some(refusal) = parsed.refusal() {
-        return Err(refusal);
+        return Err(Failure::bad_request(refusal));
     }
-    Ok(parsed.entry.sources().into_iter().next().map(|source| source.permissions).unwrap_or_default())
+    Ok(parsed.entry.sources().iter().flat_map(|source| source.permissions.clone()).collect())
 }
 
 /// Returns all intentions.
@@ -184,7 +154,7 @@ fn required<'c>(call: &'c Call<'_>, name: &'static str) -> Result<&'c str, Failu
 
 /// Parses the namespace and name in `[namespace/]name`.
 fn split_name(text: &str) -> Result<(String, String), Failure> {
-    let (namespace, name) = model::split_name(text).map_err(Failure::internal)?;
+    let (namespace, name) = model::split_name(text).map_err(|error| Failure::internal(error.to_string()))?;
     Ok((namespace.to_owned(), name.to_owned()))
 }
 
@@ -213,20 +183,23 @@ pub async fn check(call: &mut Call<'_>) -> Answer {
     }
     let check =
         IntentionCheck { source: split_name(source)?, destination: split_name(destination)?, is_for_admission: false };
-    let verdict = read_json(call, MeshQuery::IntentionCheck(check)).await?;
-    Reply::json_of(&json!({"Allowed": is_allowed(call, verdict.as_ref())}))
+    let verdict = verdict(call, check).await?;
+    Reply::json_of(&json!({"Allowed": verdict.allowed}))
 }
 
 /// Returns the action of the decisive intention, or else the default.
-fn is_allowed(call: &Call<'_>, verdict: Option<&Json>) -> bool {
-    let get = |name| verdict.and_then(|verdict| verdict.get(name));
-    let default = call.state.default_intention_allow.filter(|_| get("Decisive").is_none());
-    default.unwrap_or_else(|| get("Allowed") == Some(&Json::Bool(true)))
+async fn verdict(call: &Call<'_>, check: IntentionCheck) -> Result<IntentionVerdict, Failure> {
+    let found = read_json(call, MeshQuery::IntentionCheck(check)).await?.unwrap_or_default();
+    let IntentionVerdict { allowed, decisive } = serde_json::from_value(found)
+        .map_err(|error| Failure::internal(format!("invalid response from the servers: {error}")))?;
+    let allowed = call.state.default_intention_allow.filter(|_| decisive.is_none()).unwrap_or(allowed);
+    Ok(IntentionVerdict { allowed, decisive })
 }
 
-#[derive(Default, Deserialize)]
+/// Caller that wants to connect to a service.
+#[derive(Default, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
-struct Authorize {
+pub(crate) struct Authorize {
     target: String,
     #[serde(rename = "ClientCertURI")]
     client_cert_uri: String,
@@ -238,8 +211,7 @@ struct Authorize {
 pub async fn authorize(call: &mut Call<'_>) -> Answer {
     let body = call.take_body().await?;
     let wrong = |text: String| Failure::bad_request(format!("Bad request: {text}"));
-    let given: Authorize =
-        crate::decode::read(&body).map_err(|error| wrong(format!("Request decode failed: {error}")))?;
+    let given: Authorize = decode::read(&body).map_err(|error| wrong(format!("Request decode failed: {error}")))?;
     if given.target.is_empty() {
         return Err(wrong("Target service must be specified".to_owned()));
     }
@@ -250,14 +222,14 @@ pub async fn authorize(call: &mut Call<'_>) -> Answer {
     };
     let destination = (DEFAULT_NAMESPACE.to_owned(), given.target);
     let check = IntentionCheck { source, destination, is_for_admission: true };
-    let verdict = read_json(call, MeshQuery::IntentionCheck(check)).await?;
-    let decisive = verdict.as_ref().and_then(|verdict| verdict.get("Decisive")).and_then(Json::as_str);
+    let verdict = verdict(call, check).await?;
+    let decisive = verdict.decisive.as_ref();
     let reason = match decisive {
         Some(intention) => format!("Matched intention: {intention}"),
         None => "Default behavior configured by ACLs".to_owned(),
     };
     let is_default = (call.query.text("explain") == "true").then_some(decisive.is_none());
-    let authorized = is_allowed(call, verdict.as_ref());
+    let authorized = verdict.allowed;
     let reply = Reply::json_of(&model::ConnectVerdict { authorized, reason, is_default })?;
     // This agent does not cache intentions, so the result is always a cache miss.
     Ok(reply.with_header(HeaderName::from_static("x-cache"), HeaderValue::from_static("MISS")))

@@ -140,12 +140,12 @@ pub(super) async fn write_entries(context: &LeaderContext) {
         return;
     }
     for entry in &context.mesh.bootstrap_entries {
-        if context.raft.reader().load().config_entry(entry.kind, &entry.name).is_some() {
+        if context.raft.reader().load().config_entry(entry.kind(), &entry.name).is_some() {
             continue;
         }
         let write = MeshWrite::PutEntry { entry: entry.clone(), cas: Some(0) };
         if let Err(error) = propose(context, write.into()).await {
-            let (kind, name) = (entry.kind.as_str(), &entry.name);
+            let (kind, name) = (entry.kind().as_str(), &entry.name);
             tracing::error!(
                 target: "agent::config_entries", %error, kind, name,
                 "failed to write a configured config entry"

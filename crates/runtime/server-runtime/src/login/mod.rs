@@ -73,7 +73,7 @@ impl Logins {
         secret: &Token,
         now: i64,
     ) -> Result<LoginResult, RequestError> {
-        let kind = Method::parse(method).map_err(failed)?;
+        let kind = Method::parse(method)?;
         bounded(&self.slots, async {
             match (login, &kind) {
                 (Login::Bearer { bearer, meta, .. }, Method::Jwt(jwt)) => {

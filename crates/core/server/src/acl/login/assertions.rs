@@ -3,6 +3,7 @@
 //! The node name is provided by an unauthenticated client. An expression can only contain it as an [`AgentName`], which
 //! has no characters with a special meaning in expressions.
 
+use crate::request::{RequestError, failure};
 use filter::{Filter, JsonRow};
 
 use super::bind_name::interpolate;
@@ -23,17 +24,17 @@ impl AgentName {
     ///
     /// # Errors
     /// Returns an error if a name contains characters other than letters, digits, `-` and `_`.
-    pub fn new(node: &str, segment: &str) -> Result<Self, String> {
+    pub fn new(node: &str, segment: &str) -> Result<Self, RequestError> {
         let is_plain = |text: &str| {
             text.len() <= NAME_MAX && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
         };
         for (what, name) in [("node", node), ("segment", segment)] {
             if !is_plain(name) {
-                return Err(format!("invalid {what} name {name:?}: only letters, digits, '-' and '_' are allowed"));
+                return Err(failure!("invalid {what} name {name:?}: only letters, digits, '-' and '_' are allowed"));
             }
         }
         if node.is_empty() {
-            return Err("the agent has no node name".to_owned());
+            return Err(failure!("the agent has no node name"));
         }
         Ok(Self { node: node.to_owned(), segment: segment.to_owned() })
     }
@@ -45,13 +46,13 @@ impl AgentName {
     }
 
     /// Returns an expression with the names inserted.
-    fn within(&self, expression: &str) -> Result<String, String> {
+    fn within(&self, expression: &str) -> Result<String, RequestError> {
         let value = |name: &str| match name {
             "node" => Some(self.node.clone()),
             "segment" => Some(self.segment.clone()),
             _ => None,
         };
-        interpolate(expression, &value).map_err(|error| error.to_string())
+        interpolate(expression, &value).map_err(|error| failure!("{error}"))
     }
 }
 
@@ -64,11 +65,11 @@ impl Assertions {
     ///
     /// # Errors
     /// Returns the invalid expression with the cause.
-    pub fn new(expressions: Vec<String>) -> Result<Self, String> {
+    pub fn new(expressions: Vec<String>) -> Result<Self, RequestError> {
         let name = AgentName { node: "node".to_owned(), segment: "segment".to_owned() };
         for expression in &expressions {
             let read = name.within(expression).and_then(|text| read(&text).map(drop));
-            read.map_err(|error| format!("claim_assertion {expression:?} is invalid: {error}"))?;
+            read.map_err(|error| failure!("claim_assertion {expression:?} is invalid: {error}"))?;
         }
         Ok(Self(expressions))
     }
@@ -77,19 +78,19 @@ impl Assertions {
     ///
     /// # Errors
     /// Returns the expression that does not match.
-    pub fn check(&self, identity: &Identity, name: &AgentName) -> Result<(), String> {
+    pub fn check(&self, identity: &Identity, name: &AgentName) -> Result<(), RequestError> {
         let row = JsonRow { value: &identity.fields, schema: &method::JWT };
         for expression in &self.0 {
             if !read(&name.within(expression)?)?.matches_certainly(&row) {
-                return Err(format!("the JWT does not satisfy the claim assertion {expression:?}"));
+                return Err(failure!("the JWT does not satisfy the claim assertion {expression:?}"));
             }
         }
         Ok(())
     }
 }
 
-fn read(expression: &str) -> Result<Filter, String> {
-    Filter::parse(expression, &method::JWT).map_err(|error| error.to_string())
+fn read(expression: &str) -> Result<Filter, RequestError> {
+    Filter::parse(expression, &method::JWT).map_err(|error| failure!("{error}"))
 }
 
 #[cfg(test)]
@@ -112,13 +113,13 @@ mod tests {
         let name = |node| AgentName::new(node, "").expect("a plain name");
         assert_eq!(rules.check(&claims("Web-1"), &name("Web-1")), Ok(()));
         let error = rules.check(&claims("web-1"), &name("web-2")).expect_err("another node");
-        assert!(error.contains("value.node"), "{error}");
+        assert!(error.message.contains("value.node"), "{error}");
         assert!(Assertions::default().check(&claims("x"), &name("y")).is_ok());
     }
 
     #[test]
     fn expressions_are_validated_at_startup() {
-        let wrong = |text: &str| Assertions::new(vec![text.to_owned()]).expect_err("a wrong one");
+        let wrong = |text: &str| Assertions::new(vec![text.to_owned()]).expect_err("a wrong one").message;
         assert!(wrong("value.x ==").starts_with("claim_assertion \"value.x ==\" is invalid: 1:11 (10): "));
         assert!(wrong("value.x == \"${zz}\"").ends_with("is invalid: 1:15: unknown variable accessed: zz"));
     }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::request::{RequestError, failure};
 use filter::{Kind, Schema};
 use jwt::{Algorithm, Expectations, Keys, Mappings, PublicKey, Unverified};
 use model::{AclAuthMethod, Json, Token};
@@ -154,9 +155,9 @@ fn seconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> 
     Ok(if nanos > 0 { (nanos / 1_000_000_000).max(1) } else { nanos.signum() })
 }
 
-fn decode<T: DeserializeOwned + Default>(config: &Json, known: &[&[&str]]) -> Result<T, String> {
+fn decode<T: DeserializeOwned + Default>(config: &Json, known: &[&[&str]]) -> Result<T, RequestError> {
     let wrong =
-        |reason: String| format!("Invalid Auth Method: error decoding config: 1 error(s) decoding:\n\n* {reason}");
+        |reason: String| failure!("Invalid Auth Method: error decoding config: 1 error(s) decoding:\n\n* {reason}");
     if config.is_null() {
         return Ok(T::default());
     }
@@ -169,8 +170,8 @@ fn decode<T: DeserializeOwned + Default>(config: &Json, known: &[&[&str]]) -> Re
     lenient::decode(&config.into(), &lenient::refuse).map_err(|error| wrong(error.to_string()))
 }
 
-fn invalid(reason: impl std::fmt::Display) -> String {
-    format!("Invalid Auth Method: {reason}")
+fn invalid(reason: impl std::fmt::Display) -> RequestError {
+    failure!("Invalid Auth Method: {reason}")
 }
 
 impl Method {
@@ -178,7 +179,7 @@ impl Method {
     ///
     /// # Errors
     /// Returns an error if the settings are invalid.
-    pub fn parse(method: &AclAuthMethod) -> Result<Self, String> {
+    pub fn parse(method: &AclAuthMethod) -> Result<Self, RequestError> {
         match method.kind.as_str() {
             "jwt" => {
                 let config: JwtConfig = decode(&method.config, &[KEY_FIELDS, TOKEN_FIELDS])?;
@@ -186,7 +187,7 @@ impl Method {
             }
             "oidc" => oidc_method(&decode(&method.config, &[TOKEN_FIELDS, OIDC_FIELDS])?),
             "kubernetes" => kubernetes_method(decode(&method.config, &[&["Host", "CACert", "ServiceAccountJWT"]])?),
-            _ => Err("Invalid Auth Method: Type should be one of: [jwt kubernetes oidc]".to_owned()),
+            _ => Err(failure!("Invalid Auth Method: Type should be one of: [jwt kubernetes oidc]")),
         }
     }
 
@@ -213,7 +214,7 @@ impl Method {
     }
 }
 
-fn jwt_method(config: &JwtConfig) -> Result<JwtMethod, String> {
+fn jwt_method(config: &JwtConfig) -> Result<JwtMethod, RequestError> {
     let pems = config.keys.as_deref().unwrap_or_default();
     let keys = match (pems, &*config.key_set, &*config.discovery) {
         ([_, ..], "", "") => {
@@ -254,7 +255,7 @@ fn jwt_method(config: &JwtConfig) -> Result<JwtMethod, String> {
     })
 }
 
-fn oidc_method(config: &JwtConfig) -> Result<Method, String> {
+fn oidc_method(config: &JwtConfig) -> Result<Method, RequestError> {
     if config.discovery.is_empty() {
         return Err(invalid("'OIDCDiscoveryURL' must be set for type \"oidc\""));
     }
@@ -281,7 +282,7 @@ fn oidc_method(config: &JwtConfig) -> Result<Method, String> {
     }))
 }
 
-fn kubernetes_method(config: KubernetesConfig) -> Result<Method, String> {
+fn kubernetes_method(config: KubernetesConfig) -> Result<Method, RequestError> {
     let (ca, token) = (&config.ca, config.service_account.secret());
     if config.host.is_empty() {
         return Err(invalid("Config.Host is required"));

@@ -14,7 +14,7 @@ use model::{
     AclAuthMethod, AclLink, AclToken, NodeIdentity, ServiceIdentity, TemplateVariables, TemplatedPolicy, Timestamp,
     Token, parse_nanos,
 };
-use serde_json::{Value, json};
+use serde_json::Value;
 use state::{AclCommand, View};
 
 pub use assertions::{AgentName, Assertions};
@@ -49,7 +49,8 @@ pub struct Identity {
 
 impl From<jwt::Mapped> for Identity {
     fn from(mapped: jwt::Mapped) -> Self {
-        let fields = json!({"value": mapped.values, "list": mapped.lists});
+        let fields =
+            Value::from_iter([("value", model::to_value(&mapped.values)), ("list", model::to_value(&mapped.lists))]);
         let variables = mapped.values.into_iter().map(|(name, text)| (format!("value.{name}"), text)).collect();
         Self { fields, variables }
     }
@@ -62,7 +63,7 @@ impl Identity {
         let fields = [("namespace", namespace), ("name", name), ("uid", uid)];
         let variables =
             fields.iter().map(|(key, text)| (format!("serviceaccount.{key}"), (*text).to_owned())).collect();
-        Self { fields: json!({"serviceaccount": BTreeMap::from(fields)}), variables }
+        Self { fields: Value::from_iter([("serviceaccount", Value::from_iter(fields))]), variables }
     }
 }
 
@@ -81,7 +82,7 @@ pub fn token(
 ) -> Result<Prepared, RequestError> {
     let method = view.acl_auth_method(&seen.name).filter(|now| now.modify_index == seen.modify_index);
     let method = method.ok_or_else(not_found)?;
-    let kind = Method::parse(method).map_err(failed)?;
+    let kind = Method::parse(method)?;
     let mut token = AclToken {
         name: token_name(method, &kind, identity)?,
         accessor_id: (context.new_id)(),

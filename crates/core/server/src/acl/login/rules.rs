@@ -67,7 +67,7 @@ pub(in super::super) fn put_binding_rule(
     }
     let method = view.acl_auth_method(&rule.auth_method);
     let method = method.ok_or_else(|| failed(format!("cannot find auth method with name {:?}", rule.auth_method)))?;
-    check_rule(&Method::parse(method).map_err(failed)?, &rule)?;
+    check_rule(&Method::parse(method)?, &rule)?;
     let id = rule.id.clone();
     Ok((Some(AclCommand::PutBindingRule(Box::new(rule))), Subject::BindingRule(id)))
 }
@@ -119,7 +119,7 @@ pub(in super::super) fn put_auth_method(view: &View, given: &AclAuthMethod) -> R
     }
     let mut method = given.clone();
     method.max_token_ttl = token_ttl(&given.max_token_ttl)?;
-    let kind = Method::parse(&method).map_err(failed)?;
+    let kind = Method::parse(&method)?;
     let known = |name: &str| {
         (matches!(name, "auth_method_name" | "auth_method_type") || kind.has_variable(name)).then(String::new)
     };

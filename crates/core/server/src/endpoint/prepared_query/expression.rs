@@ -31,6 +31,15 @@ enum Value {
     Real(f64),
 }
 
+/// Reason why a calculation has no result.
+#[derive(Debug, thiserror::Error)]
+enum NumberError {
+    #[error("__builtin_StringToInt: strconv.ParseInt: parsing {0:?}: invalid syntax")]
+    Text(String),
+    #[error("divide by zero or overflow")]
+    Overflow,
+}
+
 impl Value {
     fn into_text(self) -> String {
         match self {
@@ -40,14 +49,12 @@ impl Value {
         }
     }
 
-    fn into_number(self) -> Result<i64, String> {
+    fn into_number(self) -> Result<i64, NumberError> {
         match self {
             Self::Number(number) => Ok(number),
             // The fraction is truncated, as in HIL, the template language that Consul uses.
             Self::Real(number) => Ok(number as i64),
-            Self::Text(text) => text
-                .parse()
-                .map_err(|_| format!("__builtin_StringToInt: strconv.ParseInt: parsing {text:?}: invalid syntax")),
+            Self::Text(text) => text.parse().map_err(|_| NumberError::Text(text)),
         }
     }
 }
@@ -98,8 +105,8 @@ impl Reader<'_> {
 
     fn calculate(&mut self, a: Value, b: Value, operate: fn(i64, i64) -> Option<i64>) -> Value {
         let numbers = a.into_number().and_then(|a| Ok((a, b.into_number()?)));
-        let result = numbers.and_then(|(a, b)| operate(a, b).ok_or_else(|| "divide by zero or overflow".to_owned()));
-        result.map_or_else(|reason| self.note(reason), Value::Number)
+        let result = numbers.and_then(|(a, b)| operate(a, b).ok_or(NumberError::Overflow));
+        result.map_or_else(|reason| self.note(reason.to_string()), Value::Number)
     }
 
     fn peek(&mut self) -> Option<char> {
@@ -222,7 +229,7 @@ impl Reader<'_> {
                 let text = |number| Value::Text((self.scope.group)(number).unwrap_or_default());
                 Ok(match argument.into_number().map(text) {
                     Ok(value) => value,
-                    Err(reason) => self.note(reason),
+                    Err(reason) => self.note(reason.to_string()),
                 })
             }
             _ => Ok(self.note(format!("{location}: match: expected 1 arguments, got {count}"))),

@@ -7,6 +7,7 @@ mod template;
 
 use std::sync::Arc;
 
+use crate::request::failure;
 use acl::{Level, Resource};
 use model::{PreparedQuery, ServiceQuery, TextMap, Token, parse_nanos};
 use state::{Command, View};
@@ -96,22 +97,22 @@ fn resolve(view: &View, id_or_name: &str) -> Result<PreparedQuery, RequestError>
     if !query.is_template() {
         return Ok(PreparedQuery::clone(query));
     }
-    Template::compile(query)?.render(id_or_name).map_err(failed)
+    Template::compile(query)?.render(id_or_name)
 }
 
 /// Returns an error with Consul's text if a text is not a UUID.
-fn check_id(id: &str) -> Result<(), String> {
+fn check_id(id: &str) -> Result<(), RequestError> {
     if id.len() != 36 {
-        return Err("index error: UUID must be 36 characters".to_owned());
+        return Err(failure!("index error: UUID must be 36 characters"));
     }
     let digits: String = id.chars().filter(|digit| *digit != '-').collect();
     if !digits.len().is_multiple_of(2) {
-        return Err("index error: Input (without hyphens) must be even length".to_owned());
+        return Err(failure!("index error: Input (without hyphens) must be even length"));
     }
     match digits.chars().find(|digit| !digit.is_ascii_hexdigit()) {
         Some(wrong) => {
             let code = u32::from(wrong);
-            Err(format!("index error: Invalid UUID: encoding/hex: invalid byte: U+{code:04X} '{wrong}'"))
+            Err(failure!("index error: Invalid UUID: encoding/hex: invalid byte: U+{code:04X} '{wrong}'"))
         }
         None => Ok(()),
     }
@@ -160,20 +161,20 @@ fn prepare_query(view: &View, query: &PreparedQuery) -> Result<Command, RequestE
     Ok(Command::PreparedQuery(query.clone()))
 }
 
-fn check(query: &PreparedQuery) -> Result<(), String> {
+fn check(query: &PreparedQuery) -> Result<(), RequestError> {
     if query.name.is_empty() && !query.is_template() && query.session.is_empty() {
-        return Err("Must be bound to a session".to_owned());
+        return Err(failure!("Must be bound to a session"));
     }
     if query.token.secret() == HIDDEN {
-        return Err(format!(
+        return Err(failure!(
             "Bad Token '{HIDDEN}', it looks like a query definition with a redacted token was submitted"
         ));
     }
     if query.service.service.is_empty() {
-        return Err("Must provide a Service name to query".to_owned());
+        return Err(failure!("Must provide a Service name to query"));
     }
     if query.service.failover.nearest_n < 0 {
-        return Err(format!("Bad NearestN '{}', must be >= 0", query.service.failover.nearest_n));
+        return Err(failure!("Bad NearestN '{}', must be >= 0", query.service.failover.nearest_n));
     }
     check_failover(&query.service)?;
     if let Some(meta) = &query.service.node_meta {
@@ -182,33 +183,33 @@ fn check(query: &PreparedQuery) -> Result<(), String> {
     check_ttl(&query.dns.ttl)
 }
 
-fn check_failover(service: &ServiceQuery) -> Result<(), String> {
+fn check_failover(service: &ServiceQuery) -> Result<(), RequestError> {
     let failover = &service.failover;
     let has_datacenters = failover.nearest_n != 0 || failover.datacenters.iter().any(|names| !names.is_empty());
     let has_targets = failover.targets.iter().any(|targets| !targets.is_empty());
     if has_targets && has_datacenters {
-        return Err("Failover.Targets cannot be combined with NearestN or Datacenters".to_owned());
+        return Err(failure!("Failover.Targets cannot be combined with NearestN or Datacenters"));
     }
     if !service.sameness_group.is_empty() && (has_targets || has_datacenters || !service.peer.is_empty()) {
-        return Err("SamenessGroup cannot be combined with Failover or Peer".to_owned());
+        return Err(failure!("SamenessGroup cannot be combined with Failover or Peer"));
     }
     Ok(())
 }
 
-fn check_ttl(ttl: &str) -> Result<(), String> {
+fn check_ttl(ttl: &str) -> Result<(), RequestError> {
     if ttl.is_empty() {
         return Ok(());
     }
     match parse_nanos(ttl) {
-        Ok(nanos) if nanos < 0 => Err(format!("DNS TTL '{nanos}', must be >=0")),
+        Ok(nanos) if nanos < 0 => Err(failure!("DNS TTL '{nanos}', must be >=0")),
         Ok(_) => Ok(()),
-        Err(reason) => Err(format!("Bad DNS TTL '{ttl}': {reason}")),
+        Err(reason) => Err(failure!("Bad DNS TTL '{ttl}': {reason}")),
     }
 }
 
-fn check_meta(meta: &TextMap) -> Result<(), String> {
+fn check_meta(meta: &TextMap) -> Result<(), RequestError> {
     if meta.len() > QUERY_META_PAIRS_MAX {
-        return Err(format!("Node metadata cannot contain more than {QUERY_META_PAIRS_MAX} key/value pairs"));
+        return Err(failure!("Node metadata cannot contain more than {QUERY_META_PAIRS_MAX} key/value pairs"));
     }
     for (key, value) in meta {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
@@ -223,7 +224,7 @@ fn check_meta(meta: &TextMap) -> Result<(), String> {
         } else {
             continue;
         };
-        return Err(format!("Couldn't load metadata pair ('{key}', '{value}'): {reason}"));
+        return Err(failure!("Couldn't load metadata pair ('{key}', '{value}'): {reason}"));
     }
     Ok(())
 }

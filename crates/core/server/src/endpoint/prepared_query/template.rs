@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
+use crate::request::failure;
 use bounded_cache::BoundedCache;
 use filter::pattern::{self, Pattern};
 use model::{CheckId, NAME_PREFIX_MATCH, PreparedQuery, TextMap};
@@ -42,9 +43,9 @@ impl<'a> Template<'a> {
     ///
     /// # Errors
     /// Returns an error that names the field which cannot be interpolated.
-    pub(super) fn render(&self, name: &str) -> Result<PreparedQuery, String> {
+    pub(super) fn render(&self, name: &str) -> Result<PreparedQuery, RequestError> {
         if name.len() > TEMPLATE_NAME_BYTES_MAX {
-            return Err(format!("the name is too long for a template: the limit is {TEMPLATE_NAME_BYTES_MAX} bytes"));
+            return Err(failure!("the name is too long for a template: the limit is {TEMPLATE_NAME_BYTES_MAX} bytes"));
         }
         let groups = self.regexp.as_ref().map(|regexp| regexp.groups(name)).unwrap_or_default();
         let group = |number: i64| {
@@ -83,20 +84,20 @@ impl<'a> Template<'a> {
     }
 }
 
-fn fill_map(scope: &Scope<'_>, map: Option<&mut TextMap>, location: &str) -> Result<(), String> {
+fn fill_map(scope: &Scope<'_>, map: Option<&mut TextMap>, location: &str) -> Result<(), RequestError> {
     for (key, text) in map.into_iter().flatten() {
         fill_in(scope, text, &format!("{location}[{key}]"))?;
     }
     Ok(())
 }
 
-fn fill_in(scope: &Scope<'_>, text: &mut String, location: &str) -> Result<(), String> {
+fn fill_in(scope: &Scope<'_>, text: &mut String, location: &str) -> Result<(), RequestError> {
     match fill(scope, text) {
         Ok(filled) => {
             *text = filled;
             Ok(())
         }
-        Err(WrongText::Format) => Err(format!("Bad format '{text}' in {location}: parse error: syntax error")),
-        Err(WrongText::Meaning(reason)) => Err(format!("Bad evaluation for '{text}' in {location}: {reason}")),
+        Err(WrongText::Format) => Err(failure!("Bad format '{text}' in {location}: parse error: syntax error")),
+        Err(WrongText::Meaning(reason)) => Err(failure!("Bad evaluation for '{text}' in {location}: {reason}")),
     }
 }

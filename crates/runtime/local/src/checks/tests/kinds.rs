@@ -298,7 +298,13 @@ async fn an_alias_follows_a_service_of_another_node() {
     let check = |status: &str| {
         let (check_id, service_id) = ("c".into(), "db".into());
         let status = status.to_owned();
-        vec![Arc::new(HealthCheck { check_id, name: "db up".into(), service_id, status, ..HealthCheck::default() })]
+        vec![Arc::new(HealthCheck {
+            check_id,
+            name: "db up".into(),
+            service_id,
+            status: status.as_str().into(),
+            ..HealthCheck::default()
+        })]
     };
     let remote: Arc<Remote> = Arc::new(Remote::new((1, Vec::new())));
     let settings = LocalSettings { node: Node { node: "n1".into(), ..Node::default() }, ..LocalSettings::default() };

@@ -1,36 +1,49 @@
-//! Stored form of intentions: one `service-intentions` config entry per destination, with one source per intention.
+//! Stored form of intentions: one `service-intentions` entry per destination, with one source per intention.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Map;
 
-use crate::service::null_as_default;
-use crate::{ConfigEntry, DEFAULT_NAMESPACE, EntryKind, Intention, Json, TextMap, WILDCARD};
+use super::JwtRequirement;
+use crate::field::{all_uppercase, is_default};
+use crate::{ConfigEntry, DEFAULT_NAMESPACE, Intention, IntentionAction, List, Open, TextMap, WILDCARD};
 
-/// Name of the field with the sources.
-const SOURCES: &str = "Sources";
 /// Zero time of Go, used for entries without a creation time.
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
 
-/// Source of a `service-intentions` config entry.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// Intentions for a destination service.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ServiceIntentions {
+    /// Callers, sorted by descending precedence.
+    pub sources: List<IntentionSource>,
+    /// Token that all callers need.
+    #[serde(rename = "JWT", skip_serializing_if = "is_default")]
+    pub jwt: Option<JwtRequirement>,
+    /// Metadata pairs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub meta: TextMap,
+}
+
+/// Caller in a `service-intentions` entry.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct IntentionSource {
     /// Name of the service, or `*`.
     pub name: String,
     /// Cluster peer of the service; empty for this cluster.
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(skip_serializing_if = "is_default")]
     pub peer: String,
     /// Sameness group of the service; empty for none.
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(skip_serializing_if = "is_default")]
     pub sameness_group: String,
     /// `allow` or `deny`; empty if there are permissions.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub action: String,
-    /// Permissions for single requests; `null` for none.
-    #[serde(skip_serializing_if = "Json::is_null")]
-    pub permissions: Json,
+    #[serde(skip_serializing_if = "is_default")]
+    pub action: Open<IntentionAction>,
+    /// Decisions about single requests; the first match applies.
+    #[serde(skip_serializing_if = "is_default")]
+    pub permissions: Vec<Permission>,
     /// Proxies only count and log what it would change.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(skip_serializing_if = "is_default")]
     pub dry_run: bool,
     /// Precedence of the intention.
     pub precedence: i64,
@@ -38,20 +51,87 @@ pub struct IntentionSource {
     #[serde(rename = "Type")]
     pub kind: String,
     /// Human-readable description.
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(skip_serializing_if = "is_default")]
     pub description: String,
     /// UUID, for intentions that were created with an ID.
-    #[serde(rename = "LegacyID", skip_serializing_if = "String::is_empty")]
+    #[serde(rename = "LegacyID", skip_serializing_if = "is_default")]
     pub legacy_id: String,
     /// Metadata pairs of an intention with an ID.
-    #[serde(skip_serializing_if = "TextMap::is_empty", deserialize_with = "null_as_default")]
+    #[serde(skip_serializing_if = "is_default")]
     pub legacy_meta: TextMap,
     /// Creation time of an intention with an ID, RFC 3339.
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(skip_serializing_if = "is_default")]
     pub legacy_create_time: String,
     /// Time of the last change of an intention with an ID, RFC 3339.
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(skip_serializing_if = "is_default")]
     pub legacy_update_time: String,
+}
+
+/// Decision about some requests.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Permission {
+    /// `allow` or `deny`.
+    pub action: Open<IntentionAction>,
+    /// Requests that it is about; all if absent.
+    #[serde(rename = "HTTP", skip_serializing_if = "is_default")]
+    pub http: Option<HttpPermission>,
+    /// Token that they need.
+    #[serde(rename = "JWT", skip_serializing_if = "is_default")]
+    pub jwt: Option<JwtRequirement>,
+}
+
+/// Conditions of a permission on a request, which must all hold.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct HttpPermission {
+    /// Whole path.
+    #[serde(skip_serializing_if = "is_default")]
+    pub path_exact: String,
+    /// Start of the path.
+    #[serde(skip_serializing_if = "is_default")]
+    pub path_prefix: String,
+    /// Regular expression for the path.
+    #[serde(skip_serializing_if = "is_default")]
+    pub path_regex: String,
+    /// Conditions on headers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub header: Vec<HeaderPermission>,
+    /// Methods; all if empty.
+    #[serde(skip_serializing_if = "is_default", deserialize_with = "all_uppercase")]
+    pub methods: Vec<String>,
+}
+
+/// Condition of a permission on a header. One of the comparisons is set.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct HeaderPermission {
+    /// Name of the header.
+    pub name: String,
+    /// Any value.
+    #[serde(skip_serializing_if = "is_default")]
+    pub present: bool,
+    /// Whole value.
+    #[serde(skip_serializing_if = "is_default")]
+    pub exact: String,
+    /// Start of the value.
+    #[serde(skip_serializing_if = "is_default")]
+    pub prefix: String,
+    /// End of the value.
+    #[serde(skip_serializing_if = "is_default")]
+    pub suffix: String,
+    /// Part of the value.
+    #[serde(skip_serializing_if = "is_default")]
+    pub contains: String,
+    /// Regular expression for the value.
+    #[serde(skip_serializing_if = "is_default")]
+    pub regex: String,
+    /// Negate the comparison.
+    #[serde(skip_serializing_if = "is_default")]
+    pub invert: bool,
+    /// Compare without case.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ignore_case: bool,
 }
 
 impl IntentionSource {
@@ -67,10 +147,8 @@ impl IntentionSource {
 impl ConfigEntry {
     /// Returns the sources of a `service-intentions` entry; empty for other kinds.
     #[must_use]
-    pub fn sources(&self) -> Vec<IntentionSource> {
-        let sources = self.fields.get(SOURCES).and_then(Json::as_array).into_iter().flatten();
-        let is_stored_here = self.kind == EntryKind::ServiceIntentions;
-        sources.filter(|_| is_stored_here).filter_map(|source| IntentionSource::deserialize(source).ok()).collect()
+    pub fn sources(&self) -> &[IntentionSource] {
+        self.get::<ServiceIntentions>().map_or(&[], |entry| &entry.sources)
     }
 
     /// Replaces the sources, sorted by descending precedence.
@@ -79,18 +157,19 @@ impl ConfigEntry {
             source.precedence = precedence(&source.name, &self.name);
         }
         sources.sort_by_key(|source| -source.precedence);
-        let sources = sources.iter().map(|source| serde_json::to_value(source).unwrap_or_default()).collect();
-        self.fields.insert(SOURCES.to_owned(), sources);
+        if let super::EntryBody::ServiceIntentions(entry) = &mut self.body {
+            entry.sources = sources.into();
+        }
     }
 
     /// Returns the intentions in a `service-intentions` entry.
     #[must_use]
     pub fn intentions(&self) -> Vec<Intention> {
-        let meta = self.fields.get("Meta").and_then(|meta| TextMap::deserialize(meta).ok()).unwrap_or_default();
+        let Some(ServiceIntentions { sources, jwt, meta }) = self.get() else { return Vec::new() };
         let time = |text: String| if text.is_empty() { NO_TIME.to_owned() } else { text };
-        let jwt = self.fields.get("JWT").filter(|jwt| crate::protection::is_set(jwt)).cloned().unwrap_or_default();
+        let jwt = JwtRequirement::given(jwt.as_ref());
         let intention = |source: IntentionSource| Intention {
-            jwt: jwt.clone(),
+            jwt: jwt.cloned(),
             meta: if source.legacy_id.is_empty() { meta.clone() } else { source.legacy_meta },
             id: source.legacy_id,
             description: source.description,
@@ -103,7 +182,7 @@ impl ConfigEntry {
             source_type: source.kind,
             action: source.action,
             permissions: source.permissions,
-            dry_run: source.dry_run && jwt.is_null(),
+            dry_run: source.dry_run && jwt.is_none(),
             precedence: source.precedence,
             created_at: time(source.legacy_create_time),
             updated_at: time(source.legacy_update_time),
@@ -111,7 +190,7 @@ impl ConfigEntry {
             modify_index: self.modify_index,
             ..Intention::default()
         };
-        self.sources().into_iter().map(intention).collect()
+        sources.iter().cloned().map(intention).collect()
     }
 }
 
@@ -147,8 +226,7 @@ impl Intention {
     /// Returns a config entry for the destination, without sources.
     #[must_use]
     pub fn new_entry(&self) -> ConfigEntry {
-        let (kind, name) = (EntryKind::ServiceIntentions, self.destination_name.clone());
-        ConfigEntry { kind, name, fields: Map::new(), create_index: 0, modify_index: 0 }
+        ConfigEntry::new(&self.destination_name, ServiceIntentions::default())
     }
 
     /// Returns whether source and destination are in the default namespace, or in the wildcard for all namespaces,
@@ -171,14 +249,14 @@ mod tests {
             id: id.to_owned(),
             source_name: source.to_owned(),
             destination_name: "db".to_owned(),
-            action: "allow".to_owned(),
+            action: IntentionAction::Allow.into(),
             created_at: "2020-01-02T03:04:05Z".to_owned(),
             ..Intention::default()
         };
         let (any, web) = (intention("", "*"), intention("55555555-2222-3333-4444-555555555555", "web"));
         let mut entry = web.new_entry();
         entry.set_sources(vec![any.source(), web.source()]);
-        let json = serde_json::to_string(&entry.fields).expect("JSON");
+        let json = serde_json::to_string(&entry.fields()).expect("JSON");
         let expected = concat!(
             r#"{"Sources":[{"Name":"web","Action":"allow","Precedence":9,"Type":"consul","#,
             r#""LegacyID":"55555555-2222-3333-4444-555555555555","LegacyCreateTime":"2020-01-02T03:04:05Z"},"#,

@@ -1,0 +1,516 @@
+//! The entries `api-gateway`, `http-route` and `tcp-route`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{CertificateService, GatewayTls, JwtRequirement, ServiceTls, TlsVersion, UpstreamLimits};
+use crate::field::is_default;
+use crate::{EntryKind, List, Nanos, ServiceKind, TextMap};
+
+/// Gateway into the mesh whose routes are separate entries.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ApiGateway {
+    /// TLS settings of all listeners.
+    #[serde(rename = "TLS")]
+    pub tls: GatewayTls,
+    /// Metadata pairs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub meta: TextMap,
+    /// Listeners.
+    pub listeners: List<ApiListener>,
+    /// Limits for services that have none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub defaults: Option<UpstreamLimits>,
+    /// External authorization of all requests.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ext_authz: Option<ExternalCheck>,
+    /// Status, which the servers compute.
+    pub status: EntryStatus,
+}
+
+/// Listener of an API gateway.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ApiListener {
+    /// Name, by which routes refer to it.
+    pub name: String,
+    /// Host name that it serves; empty for all.
+    pub hostname: String,
+    /// Port.
+    pub port: i64,
+    /// Protocol.
+    pub protocol: ListenerProtocol,
+    /// TLS settings.
+    #[serde(rename = "TLS")]
+    pub tls: ListenerTls,
+    /// Requirements for all routes.
+    #[serde(rename = "Override", skip_serializing_if = "is_default")]
+    pub enforced: Option<ListenerPolicy>,
+    /// Requirements for routes that have none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub default: Option<ListenerPolicy>,
+    /// Limit on the headers of a request, in kilobytes.
+    #[serde(rename = "MaxRequestHeadersKB", skip_serializing_if = "is_default")]
+    pub max_request_headers_kb: Option<u64>,
+}
+
+/// Protocol of a listener.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum ListenerProtocol {
+    /// None is given, which is invalid.
+    #[default]
+    #[serde(rename = "")]
+    Unset,
+    /// HTTP.
+    #[serde(rename = "http")]
+    Http,
+    /// HTTP/2.
+    #[serde(rename = "http2")]
+    Http2,
+    /// gRPC.
+    #[serde(rename = "grpc")]
+    Grpc,
+    /// TCP.
+    #[serde(rename = "tcp")]
+    Tcp,
+}
+
+/// TLS settings of a listener of an API gateway.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ListenerTls {
+    /// Entries with certificates.
+    pub certificates: List<Reference>,
+    /// Certificate from another server.
+    #[serde(rename = "SDS", skip_serializing_if = "is_default")]
+    pub sds: Option<CertificateService>,
+    /// Newest version.
+    #[serde(alias = "TLSMaxVersion", skip_serializing_if = "is_default")]
+    pub max_version: Option<TlsVersion>,
+    /// Oldest version.
+    #[serde(alias = "TLSMinVersion", skip_serializing_if = "is_default")]
+    pub min_version: Option<TlsVersion>,
+    /// Cipher suites for TLS 1.2.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cipher_suites: Vec<String>,
+}
+
+/// Requirements of a listener on requests.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ListenerPolicy {
+    /// Token that they need.
+    #[serde(rename = "JWT", skip_serializing_if = "is_default")]
+    pub jwt: Option<JwtRequirement>,
+}
+
+/// External authorization of requests.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ExternalCheck {
+    /// Ask the authorization service.
+    pub enabled: bool,
+}
+
+/// Reference to another entry.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Reference {
+    /// Kind of the entry.
+    pub kind: String,
+    /// Name of the entry.
+    pub name: String,
+    /// Name of a listener; empty for all.
+    pub section_name: String,
+}
+
+/// Status of a gateway or route.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct EntryStatus {
+    /// Conditions.
+    pub conditions: List<Condition>,
+}
+
+/// Aspect of the status of a gateway or route.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Condition {
+    /// Name of the aspect.
+    #[serde(rename = "Type")]
+    pub kind: String,
+    /// `True` or `False`.
+    pub status: String,
+    /// Cause, for programs.
+    pub reason: String,
+    /// Cause, for people.
+    pub message: String,
+    /// Listener or parent that it is about.
+    pub resource: Option<Reference>,
+    /// Time of the last change, RFC 3339; only in entries from Consul.
+    #[serde(skip_serializing_if = "is_default")]
+    pub last_transition_time: String,
+}
+
+/// Routes of requests from API gateways to services.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct HttpRoute {
+    /// Listeners that use it.
+    pub parents: List<Reference>,
+    /// Rules.
+    pub rules: List<HttpRule>,
+    /// Host names that it serves; all if empty.
+    pub hostnames: List<String>,
+    /// Metadata pairs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub meta: TextMap,
+    /// Status, which the servers compute.
+    pub status: EntryStatus,
+}
+
+/// Rule of an `http-route` entry.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct HttpRule {
+    /// Treatment of the requests.
+    pub filters: RequestFilters,
+    /// Treatment of the responses.
+    pub response_filters: ResponseFilters,
+    /// Alternatives for the requests that it applies to; all if empty.
+    pub matches: List<RuleMatch>,
+    /// Services that share the requests.
+    pub services: List<HttpService>,
+}
+
+/// Treatment of the requests of a rule or service.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RequestFilters {
+    /// Changes of headers.
+    pub headers: List<HeaderFilter>,
+    /// Change of the path.
+    #[serde(rename = "URLRewrite")]
+    pub url_rewrite: Option<UrlRewrite>,
+    /// Retries.
+    pub retry_filter: Option<RetryFilter>,
+    /// Timeouts.
+    pub timeout_filter: Option<TimeoutFilter>,
+    /// Token that they need.
+    #[serde(rename = "JWT")]
+    pub jwt: Option<JwtRequirement>,
+    /// Programs that process them.
+    pub ext_proc: List<ExternalProcessor>,
+    /// External authorization.
+    pub ext_authz: Option<ExternalCheck>,
+}
+
+/// Treatment of the responses of a rule or service.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ResponseFilters {
+    /// Changes of headers.
+    pub headers: List<HeaderFilter>,
+}
+
+/// Changes of headers in an `http-route` entry.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct HeaderFilter {
+    /// Headers that are appended.
+    pub add: Option<TextMap>,
+    /// Headers that are removed.
+    pub remove: List<String>,
+    /// Headers that are replaced.
+    pub set: Option<TextMap>,
+}
+
+/// Change of the path of a request.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct UrlRewrite {
+    /// Replacement of the matched part.
+    pub path: String,
+}
+
+/// Retries of a request.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RetryFilter {
+    /// Number of retries.
+    pub num_retries: u64,
+    /// Envoy's conditions that cause a retry.
+    pub retry_on: List<String>,
+    /// Status codes that cause a retry.
+    pub retry_on_status_codes: List<u64>,
+    /// Retry if connecting fails.
+    pub retry_on_connect_failure: bool,
+}
+
+/// Timeouts of a request.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct TimeoutFilter {
+    /// Timeout including the retries.
+    pub request_timeout: Nanos,
+    /// Timeout without activity.
+    pub idle_timeout: Nanos,
+}
+
+/// Program that processes requests.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ExternalProcessor {
+    /// Prefix of its metrics.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stat_prefix: String,
+    /// Whether the route uses it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub mode: String,
+    /// Settings for this route.
+    #[serde(skip_serializing_if = "is_default")]
+    pub overrides: Option<ProcessorOverrides>,
+}
+
+/// Settings of an external processor for one route.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ProcessorOverrides {
+    /// Parts that it gets.
+    #[serde(skip_serializing_if = "is_default")]
+    pub processing: Option<Processing>,
+    /// Additional metadata of the calls.
+    #[serde(rename = "GRPCInitialMetadata", skip_serializing_if = "is_default")]
+    pub grpc_initial_metadata: Vec<Metadata>,
+}
+
+/// Metadata pair of a gRPC call.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Metadata {
+    /// Name.
+    #[serde(skip_serializing_if = "is_default")]
+    pub key: String,
+    /// Value.
+    #[serde(skip_serializing_if = "is_default")]
+    pub value: String,
+}
+
+/// Parts that an external processor gets.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Processing {
+    /// Parts of requests.
+    #[serde(skip_serializing_if = "is_default")]
+    pub request: Option<ProcessedParts>,
+    /// Parts of responses.
+    #[serde(skip_serializing_if = "is_default")]
+    pub response: Option<ProcessedParts>,
+}
+
+/// Parts of a request or response that an external processor gets.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ProcessedParts {
+    /// Treatment of the headers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub headers_mode: String,
+    /// Treatment of the body.
+    #[serde(skip_serializing_if = "is_default")]
+    pub body_mode: String,
+    /// Treatment of the trailers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub trailers_mode: String,
+    /// Largest body.
+    #[serde(skip_serializing_if = "is_default")]
+    pub max_body_bytes: i64,
+}
+
+/// Conditions of a rule on a request, which must all hold.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RuleMatch {
+    /// Conditions on headers.
+    pub headers: List<HeaderCondition>,
+    /// Method; empty for all.
+    pub method: String,
+    /// Condition on the path.
+    pub path: PathCondition,
+    /// Conditions on parameters.
+    pub query: List<QueryCondition>,
+}
+
+/// Condition of a rule on a header.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct HeaderCondition {
+    /// Comparison.
+    #[serde(rename = "Match")]
+    pub comparison: HeaderComparison,
+    /// Name of the header.
+    pub name: String,
+    /// Value to compare with.
+    pub value: String,
+    /// Negate the comparison.
+    #[serde(skip_serializing_if = "is_default")]
+    pub invert: bool,
+}
+
+/// Comparison of a header.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum HeaderComparison {
+    /// None is given; the header must be present.
+    #[default]
+    #[serde(rename = "")]
+    Unset,
+    /// Whole value.
+    #[serde(rename = "exact")]
+    Exact,
+    /// Start of the value.
+    #[serde(rename = "prefix")]
+    Prefix,
+    /// Any value.
+    #[serde(rename = "present")]
+    Present,
+    /// Regular expression.
+    #[serde(rename = "regex")]
+    Regex,
+    /// End of the value.
+    #[serde(rename = "suffix")]
+    Suffix,
+}
+
+/// Condition of a rule on the path.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct PathCondition {
+    /// Comparison.
+    #[serde(rename = "Match")]
+    pub comparison: PathComparison,
+    /// Value to compare with; empty for all paths.
+    pub value: String,
+}
+
+/// Comparison of a path.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum PathComparison {
+    /// None is given; all paths match.
+    #[default]
+    #[serde(rename = "")]
+    Unset,
+    /// Whole path.
+    #[serde(rename = "exact")]
+    Exact,
+    /// Start of the path.
+    #[serde(rename = "prefix")]
+    Prefix,
+    /// Regular expression.
+    #[serde(rename = "regex")]
+    Regex,
+}
+
+/// Condition of a rule on a parameter.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct QueryCondition {
+    /// Comparison.
+    #[serde(rename = "Match")]
+    pub comparison: QueryComparison,
+    /// Name of the parameter.
+    pub name: String,
+    /// Value to compare with.
+    pub value: String,
+}
+
+/// Comparison of a parameter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum QueryComparison {
+    /// None is given; the parameter must be present.
+    #[default]
+    #[serde(rename = "")]
+    Unset,
+    /// Whole value.
+    #[serde(rename = "exact")]
+    Exact,
+    /// Any value.
+    #[serde(rename = "present")]
+    Present,
+    /// Regular expression.
+    #[serde(rename = "regex")]
+    Regex,
+}
+
+/// Service that gets requests of a rule.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct HttpService {
+    /// Name of the service.
+    pub name: String,
+    /// Share of the requests; 1 if it is not positive.
+    pub weight: i64,
+    /// Treatment of its requests.
+    pub filters: RequestFilters,
+    /// Treatment of its responses.
+    pub response_filters: ResponseFilters,
+    /// Its own certificate.
+    #[serde(rename = "TLS", skip_serializing_if = "is_default")]
+    pub tls: Option<ServiceTls>,
+    /// Limits on its traffic.
+    #[serde(skip_serializing_if = "is_default")]
+    pub limits: Option<UpstreamLimits>,
+}
+
+/// Route of connections from API gateways to a service.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct TcpRoute {
+    /// Listeners that use it.
+    pub parents: List<Reference>,
+    /// The service; at most one.
+    pub services: List<TcpService>,
+    /// Metadata pairs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub meta: TextMap,
+    /// Status, which the servers compute.
+    pub status: EntryStatus,
+}
+
+/// Service that gets the connections of a route.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct TcpService {
+    /// Name of the service.
+    pub name: String,
+    /// Its own certificate.
+    #[serde(rename = "TLS", skip_serializing_if = "is_default")]
+    pub tls: Option<ServiceTls>,
+    /// Limits on its traffic.
+    #[serde(skip_serializing_if = "is_default")]
+    pub limits: Option<UpstreamLimits>,
+}
+
+impl ApiListener {
+    /// Returns whether it accepts HTTP requests.
+    #[must_use]
+    pub fn is_http(&self) -> bool {
+        matches!(self.protocol, ListenerProtocol::Http | ListenerProtocol::Http2 | ListenerProtocol::Grpc)
+    }
+}
+
+impl Reference {
+    /// Returns whether a parent of a route means a listener of a gateway, or any of them for `None`.
+    #[must_use]
+    pub fn names(&self, gateway: &str, listener: Option<&str>) -> bool {
+        let Self { kind, name, section_name } = self;
+        (kind.is_empty() || kind == ServiceKind::ApiGateway.as_str())
+            && name == gateway
+            && listener.is_none_or(|listener| section_name.is_empty() || section_name == listener)
+    }
+
+    /// Returns the kind of the entry that a certificate of a listener refers to.
+    #[must_use]
+    pub fn certificate_kind(&self) -> Option<EntryKind> {
+        if self.kind.is_empty() { Some(EntryKind::InlineCertificate) } else { self.kind.parse().ok() }
+    }
+}
