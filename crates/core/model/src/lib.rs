@@ -31,6 +31,7 @@ mod mesh_ca;
 pub mod mesh_pod;
 mod mesh_traffic;
 mod meta;
+mod migration;
 mod node;
 mod opaque;
 mod operator;
@@ -92,6 +93,7 @@ pub use member::{AgentMember, MemberStatus};
 pub use mesh_ca::{CaConfiguration, CaProvider, CaRoot, CaRoots, MeshCa};
 pub use mesh_traffic::{Calls, MeshTraffic};
 pub use meta::{InvalidMeta, META_VALUE_MAX, validate_meta};
+pub use migration::{MigrationPhase, MigrationStatus};
 pub use node::Node;
 pub use operator::{RaftConfiguration, RaftServer};
 pub use peering::{

@@ -154,8 +154,7 @@ fn mesh_ca() -> MeshCa {
 
 fn entry() -> ConfigEntry {
     let fields = serde_json::json!({"Protocol": "http", "MeshGateway": {"Mode": "local"}});
-    let serde_json::Value::Object(fields) = fields else { panic!("not an object") };
-    ConfigEntry::from_fields(EntryKind::ServiceDefaults, "web", &serde_json::Value::Object(fields)).unwrap()
+    ConfigEntry::from_fields(EntryKind::ServiceDefaults, "web", &fields).unwrap()
 }
 
 fn intention() -> Intention {
@@ -312,6 +311,7 @@ fn samples() -> Vec<(&'static str, Command)> {
             "put_data_id",
             Command::PutDataId(PutDataId { datacenter: "dc1".to_owned(), id: DataId(7), expected: DataId(3) }),
         ),
+        ("migration", Command::Migration(state::MigrationStep::Update { staged: 1, version: 2, source_index: 3 })),
     ]
 }
 
@@ -334,6 +334,17 @@ fn commands_have_their_golden_bytes() {
         let bytes = unhex(line.strip_prefix(name).expect("one line for each command").trim());
         assert_eq!(Command::decode(&bytes).expect("golden bytes decode"), command);
     }
+}
+
+#[test]
+fn an_entry_that_was_stored_with_fewer_fields_is_the_same_entry() {
+    let stored = concat!(
+        "011a82a5656e74727985a44b696e64b0736572766963652d64656661756c7473a44e616d65a3776562a64669656c647382a8",
+        "50726f746f636f6ca468747470ab4d6573684761746577617981a44d6f6465a56c6f63616cab437265617465496e64657800",
+        "ab4d6f64696679496e64657800a363617300",
+    );
+    let (_, expected) = samples().into_iter().find(|(name, _)| *name == "put_config_entry").unwrap();
+    assert_eq!(Command::decode(&unhex(stored)).unwrap(), expected);
 }
 
 #[derive(Serialize)]

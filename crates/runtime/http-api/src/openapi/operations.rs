@@ -9,9 +9,9 @@ use model::{
     AclAuthMethod, AclBindingRule, AclExplanation, AclPolicy, AclRole, AclToken, AgentMember, AgentService,
     AutopilotConfig, AutopilotHealth, AutopilotState, CaConfiguration, CaRoots, ChainResponse, CheckServiceNode,
     ConnectVerdict, DatacenterCoordinates, Deregistration, EntryKind, GatewayLink, HealthCheck, Intention, Json,
-    Keyword as _, KvEntry, LegacyAclToken, ListedPolicy, Node, NodeCoordinate, NodeService, NodeServices,
-    PeeringDocument, PolicyTemplate, PreparedQuery, QueryExecution, RaftConfiguration, Registration, Session,
-    TemplateVariables,
+    Keyword as _, KvEntry, LegacyAclToken, ListedPolicy, MigrationStatus, Node, NodeCoordinate, NodeService,
+    NodeServices, PeeringDocument, PolicyTemplate, PreparedQuery, QueryExecution, RaftConfiguration, Registration,
+    Session, TemplateVariables,
 };
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, json};
@@ -158,12 +158,14 @@ pub static PARAMETERS: &[(&str, &str, &str)] = &[
     ("local-only", "boolean", "Asks only the members of this datacenter."),
     ("logjson", FLAG, "Writes each line as JSON."),
     ("loglevel", "string", "Lowest level of the lines."),
+    ("max-pause", "string", "Longest time for which requests are held, such as `10s`."),
     ("merge-central-config", FLAG, "Adds config entries to the settings of proxies."),
     ("name", "string", "Name of the object."),
     ("near", "string", "Sorts by the round-trip time from this node, or `_agent`."),
     ("node", "string", "Regular expression for the names of nodes."),
     ("node-meta", "string", "`KEY:VALUE` in the metadata of the node; can be repeated."),
     ("note", "string", "Output of the check."),
+    ("partial", FLAG, "Accepts the loss of data that cannot be copied."),
     ("passing", FLAG, "Returns only instances whose checks are all passing."),
     ("peer", "string", "Name of the peering from which the service is imported."),
     ("pem", "boolean", "Returns only the certificates, in PEM format."),
@@ -428,6 +430,14 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Returns the status of replication from the primary datacenter.";
     POST "/v1/operator/replication/accept" ["dc source"] Nothing => json::<Json>(),
         "Accepts a new source of replication.";
+    GET "/v1/operator/migration" ["dc"] Nothing => json::<MigrationStatus>(),
+        "Returns the status of the migration from Consul.";
+    POST "/v1/operator/migration/follow" ["dc"] Nothing => json::<MigrationStatus>(),
+        "Starts to follow Consul.";
+    POST "/v1/operator/migration/switch" ["dc max-pause partial"] Nothing => json::<MigrationStatus>(),
+        "Takes over from Consul.";
+    POST "/v1/operator/migration/abort" ["dc"] Nothing => json::<MigrationStatus>(),
+        "Aborts the migration.";
     GET "/v1/snapshot" ["dc stale"] Nothing => Other("*/*"),
         "Saves a snapshot.";
     PUT "/v1/snapshot" ["dc"] Other("application/octet-stream") => Nothing,
