@@ -368,9 +368,9 @@ fn serve(way: MessageRoute, target: Target, method: u8, payload: Bytes) {
 }
 
 /// Guard that cancels a request when nothing waits for it any more.
-struct TakeBack(u64);
+struct CancelOnDrop(u64);
 
-impl Drop for TakeBack {
+impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         // A machine that is off sends nothing.
         WORLD.with_borrow_mut(|world| {
@@ -394,7 +394,7 @@ pub fn transport(
 /// Sends a request to a server over the simulated network, as `ConnectionPool::call` does over the real one.
 pub async fn call(target: Target, method: u8, payload: Bytes, limit: Duration) -> CallResult {
     let (sender, response) = oneshot::channel();
-    let _take_back = TakeBack(with(|world| world.begin_call(target, method, payload, sender)));
+    let _take_back = CancelOnDrop(with(|world| world.begin_call(target, method, payload, sender)));
     match tokio::time::timeout(limit, response).await {
         Ok(Ok(response)) => response,
         Ok(Err(_)) => Err(CallError::Lost("the connection broke".to_owned())),

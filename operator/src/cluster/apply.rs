@@ -54,7 +54,7 @@ pub async fn apply(
         let kind = object["kind"].as_str().unwrap_or_default();
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         let api = api(client, namespace, object["apiVersion"].as_str().unwrap_or_default(), kind);
-        let result = bring(&api, applied, owner, object, name).await;
+        let result = apply_object(&api, applied, owner, object, name).await;
         report.has_new_template |= kind == "StatefulSet" && matches!(result, Ok(true));
         report.note(kind, name, result.map(drop))?;
     }
@@ -83,7 +83,7 @@ impl Report {
 }
 
 /// Applies one object if it is not up to date. Returns whether its spec changed.
-async fn bring(
+async fn apply_object(
     api: &Api<DynamicObject>,
     applied: &Applied,
     owner: &str,

@@ -28,8 +28,8 @@ pub async fn advance(
 ) -> Result<(), ReconcileError> {
     let names = &Names::of(cluster);
     let now = Timestamp::now().as_second();
-    let is_free = decided.action == Action::None && decided.memory.operation.is_none();
-    let Some(keys) = stored.material.gossip.as_ref().filter(|_| !cluster.spec.federation.follows()) else {
+    let is_free = decided.action == Action::None && decided.plan_state.operation.is_none();
+    let Some(keys) = stored.secret_values.gossip.as_ref().filter(|_| !cluster.spec.federation.follows()) else {
         return Ok(());
     };
     let is_changing = !keys.others().is_empty();

@@ -48,11 +48,11 @@ const DEPARTED_INTERVAL: Duration = Duration::from_secs(20);
 pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Duration, ReconcileError> {
     let names = Names::of(cluster);
     let now = Timestamp::now().as_second();
-    let memory = PlanState::of(cluster);
+    let plan_state = PlanState::of(cluster);
     let mut outcome = Outcome::default();
     let refusal = context.refusal(cluster);
     if cluster.spec.paused || refusal.is_some() {
-        return Box::pin(update_status(context, cluster, refusal, memory, now)).await;
+        return Box::pin(update_status(context, cluster, refusal, plan_state, now)).await;
     }
     outcome.problems = validate(cluster);
     let request = match Request::of(cluster) {
@@ -70,32 +70,33 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
         other => other?,
     };
     outcome.certificates_expire = stored.expires;
-    let token = &stored.material.management;
+    let token = &stored.secret_values.management;
     let mut observed = Box::pin(fetch(&context.client, &context.ids, &names, token)).await?;
     let consul = LazyClient::new(&context.client, &names, &context.trust);
-    let mut decided = Plan { memory: memory.clone(), ..Plan::default() };
+    let mut decided = Plan { plan_state: plan_state.clone(), ..Plan::default() };
     if outcome.problems.is_empty() {
         release(context, cluster).await?;
         own_data(context, cluster, &observed).await?;
         outcome.storage = grow_volumes(context, cluster, &names, &observed).await?;
-        Box::pin(ensure_objects(context, cluster, &memory, &stored.material, &mut observed, &mut outcome)).await?;
+        Box::pin(ensure_objects(context, cluster, &plan_state, &stored.secret_values, &mut observed, &mut outcome))
+            .await?;
         outcome.core_dns = ensure_core_dns(context, cluster, &observed).await;
         if !cluster.spec.hibernate {
             outcome.acl = ensure_acl(context, cluster, &consul, &observed, &stored).await;
             if let Some(wanted) = &cluster.spec.migration {
                 outcome.migration = Some(Box::pin(super::migration::advance(wanted, &consul)).await);
             }
-            decided = plan(&PlanSpec::of(cluster, request.clone(), now), &observed, &memory, now);
+            decided = plan(&PlanSpec::of(cluster, request.clone(), now), &observed, &plan_state, now);
             finish_rotation(&stored, request.as_ref(), &mut decided, now);
             Box::pin(gossip_rotation::advance(context, cluster, &consul, &stored, request.as_ref(), &mut decided))
                 .await?;
             remove_departed(context, cluster, &consul, &observed).await;
             report_repairs(context, cluster, &observed).await;
         }
-        outcome.gossip_since = stored.material.gossip.as_ref().map(|keys| keys.since.clone());
+        outcome.gossip_since = stored.secret_values.gossip.as_ref().map(|keys| keys.since.clone());
     }
     outcome.refused.extend(context.stored_messages("action", cluster));
-    outcome.missing = missing_pods(context, cluster, &observed, &memory).await?;
+    outcome.missing = missing_pods(context, cluster, &observed, &plan_state).await?;
     // The status is written before the action is executed, so that another operator knows what was in progress.
     let new = status(cluster, &context.defaults, &observed, &outcome, &decided, now);
     if !report(context, cluster, &new).await? {
@@ -115,8 +116,8 @@ pub async fn reconcile(context: &Context, cluster: &ConsulCluster) -> Result<Dur
 async fn ensure_objects(
     context: &Context,
     cluster: &ConsulCluster,
-    memory: &PlanState,
-    material: &SecretValues,
+    plan_state: &PlanState,
+    secret_values: &SecretValues,
     observed: &mut Observed,
     outcome: &mut Outcome,
 ) -> kube::Result<()> {
@@ -125,8 +126,8 @@ async fn ensure_objects(
         cluster,
         names: names.clone(),
         defaults: &context.defaults,
-        memory,
-        material,
+        plan_state,
+        secret_values,
         dns_address: observed.dns_address.as_deref(),
         has_monitors: context.has_monitors,
         allows_host_path: true,
@@ -239,10 +240,10 @@ async fn missing_pods(
     context: &Context,
     cluster: &ConsulCluster,
     observed: &Observed,
-    memory: &PlanState,
+    plan_state: &PlanState,
 ) -> kube::Result<Vec<String>> {
     let (spec, clients) = (&cluster.spec, &observed.clients);
-    let size = memory.size_or(spec.server.replicas);
+    let size = plan_state.size_or(spec.server.replicas);
     let has_servers = i32::try_from(observed.healthy_count()).is_ok_and(|count| count >= size);
     let has_clients = !spec.client.enabled || (clients.desired > 0 && clients.ready >= clients.desired);
     let has_mesh = !spec.mesh.enabled || observed.mesh.ready >= observed.mesh.desired.max(1);
@@ -279,15 +280,15 @@ async fn update_status(
     context: &Context,
     cluster: &ConsulCluster,
     not_permitted: Option<String>,
-    memory: PlanState,
+    plan_state: PlanState,
     now: i64,
 ) -> Result<Duration, ReconcileError> {
     let names = &Names::of(cluster);
     let token = management_token(&context.client, names).await?;
     let observed = Box::pin(fetch(&context.client, &context.ids, names, &token)).await?;
-    let missing = missing_pods(context, cluster, &observed, &memory).await?;
+    let missing = missing_pods(context, cluster, &observed, &plan_state).await?;
     let (plan, outcome) =
-        (Plan { memory, ..Plan::default() }, Outcome { not_permitted, missing, ..Outcome::default() });
+        (Plan { plan_state, ..Plan::default() }, Outcome { not_permitted, missing, ..Outcome::default() });
     report(context, cluster, &status(cluster, &context.defaults, &observed, &outcome, &plan, now)).await?;
     Ok(REQUEUE_READY)
 }
@@ -354,7 +355,7 @@ async fn ensure_acl(
     }
     // The anonymous token of a Consul that is in use gets no further permissions.
     let anonymous = if cluster.spec.migration.is_some() { Anonymous::None } else { cluster.spec.acl.anonymous };
-    let result = acl::ensure(client, &stored.material.agent, anonymous).await;
+    let result = acl::ensure(client, &stored.secret_values.agent, anonymous).await;
     Some(result.map_err(|error| error.to_string()))
 }
 

@@ -47,7 +47,8 @@ pub fn status(
 ) -> ConsulClusterStatus {
     let spec = &cluster.spec;
     let names = Names::of(cluster);
-    let (memory, inputs) = (&plan.memory, StatusInputs { cluster, observed, outcome, memory: &plan.memory });
+    let (plan_state, inputs) =
+        (&plan.plan_state, StatusInputs { cluster, observed, outcome, plan_state: &plan.plan_state });
     let conditions = inputs.conditions(&time_text(now));
     let manual = spec.dns.service.enabled && spec.dns.core_dns.mode == CoreDnsMode::Manual;
     let address = |service: String| format!("{service}.{}.svc:{PORT_HTTP}", names.namespace);
@@ -58,12 +59,12 @@ pub fn status(
         leader: observed.leader().map(str::to_owned),
         voters: i32::try_from(observed.voters()).unwrap_or(i32::MAX),
         failure_tolerance: observed.failure_tolerance.and_then(|count| i64::try_from(count).ok()),
-        replicas: memory.size,
+        replicas: plan_state.size,
         selector: names.server_query(),
-        bootstrapped: memory.bootstrapped,
-        voter_ids: memory.voters.clone(),
-        restarted_by: memory.restart.clone(),
-        recovery: memory.recovery.clone(),
+        bootstrapped: plan_state.bootstrapped,
+        voter_ids: plan_state.voters.clone(),
+        restarted_by: plan_state.restart.clone(),
+        recovery: plan_state.recovery.clone(),
         certificates_expire: outcome.certificates_expire.map(time_text),
         gossip_key_since: outcome.gossip_since.clone(),
         servers_ready: format!("{}/{}", observed.healthy_count(), spec.server.replicas),
@@ -85,7 +86,7 @@ pub fn status(
         mesh: old.mesh,
         migration: outcome.migration.clone().or(old.migration).filter(|_| spec.migration.is_some()),
         core_dns_snippet: manual.then(|| names.snippet()),
-        operation: memory.operation.clone(),
+        operation: plan_state.operation.clone(),
         last_request: plan.finished.clone().or(old.last_request),
         conditions,
     }
@@ -141,7 +142,7 @@ struct StatusInputs<'a> {
     cluster: &'a ConsulCluster,
     observed: &'a Observed,
     outcome: &'a Outcome,
-    memory: &'a PlanState,
+    plan_state: &'a PlanState,
 }
 
 impl StatusInputs<'_> {
@@ -251,7 +252,7 @@ impl StatusInputs<'_> {
     }
 
     fn quorum_lost(&self) -> ConditionUpdate {
-        if !is_lost(self.observed, &self.memory.voters, self.memory.size) {
+        if !is_lost(self.observed, &self.plan_state.voters, self.plan_state.size) {
             return (false, "MajorityKnown", "a majority of the servers is available or may recover".to_owned());
         }
         let name = self.cluster.metadata.name.clone().unwrap_or_default();
@@ -301,7 +302,8 @@ impl StatusInputs<'_> {
         let Some(leader) = observed.leader() else {
             return (false, "NoLeader", format!("no leader; {well}/{replicas} servers ready{cause}"));
         };
-        if voters < usize::try_from(replicas).unwrap_or_default() || !as_many(well) || self.memory.size != replicas {
+        if voters < usize::try_from(replicas).unwrap_or_default() || !as_many(well) || self.plan_state.size != replicas
+        {
             return (false, "ServersNotReady", format!("{well}/{replicas} servers ready, {voters} voters{cause}"));
         }
         if !observed.servers.current || observed.servers.updated != replicas {
@@ -340,7 +342,7 @@ impl StatusInputs<'_> {
 
     fn phase(&self, conditions: &[Condition]) -> &'static str {
         let is = |type_: &str| conditions.iter().any(|one| one.type_ == type_ && one.status == "True");
-        let operation = self.memory.operation.as_ref().map(|operation| operation.type_.as_str());
+        let operation = self.plan_state.operation.as_ref().map(|operation| operation.type_.as_str());
         if self.cluster.metadata.deletion_timestamp.is_some() {
             return "Deleting";
         }
@@ -348,13 +350,13 @@ impl StatusInputs<'_> {
             _ if is("Paused") => "Paused",
             _ if is("Hibernated") => "Hibernated",
             _ if !self.outcome.problems.is_empty() || self.outcome.not_permitted.is_some() => "Failed",
-            _ if !self.outcome.refused.is_empty() && !self.memory.bootstrapped => "Failed",
+            _ if !self.outcome.refused.is_empty() && !self.plan_state.bootstrapped => "Failed",
             Some("RecoverQuorum") => "Recovering",
             _ if is("QuorumLost") => "QuorumLost",
             Some("ScaleUp" | "ScaleDown") => "Scaling",
             Some("Update" | "Restart" | "RestartAll") => "Updating",
             _ if is("Ready") => "Running",
-            _ if self.memory.bootstrapped => "Degraded",
+            _ if self.plan_state.bootstrapped => "Degraded",
             _ if self.observed.pods.iter().any(|pod| pod.address.is_some()) => "Bootstrapping",
             _ => "Pending",
         }

@@ -105,7 +105,7 @@ pub struct SecretValues {
 #[derive(Clone, Debug, Default)]
 pub struct StoredSecrets {
     /// Inputs for building the objects.
-    pub material: SecretValues,
+    pub secret_values: SecretValues,
     /// Gossip key to switch to, if any.
     pub new_key: Option<String>,
     /// Expiration time of the first certificate, in seconds since 1970.
@@ -163,8 +163,8 @@ impl<'a> Store<'a> {
         }
         if cluster.spec.acl.enabled {
             let follows = cluster.spec.federation.follows();
-            stored.material.management = self.management(in_use.management.filter(|_| !follows)).await?;
-            stored.material.agent = self.token(&self.names.agent_token(), in_use.agent).await?;
+            stored.secret_values.management = self.management(in_use.management.filter(|_| !follows)).await?;
+            stored.secret_values.agent = self.token(&self.names.agent_token(), in_use.agent).await?;
         }
         if cluster.spec.tls.mode == TlsMode::OperatorManaged {
             self.ensure_certificates(cluster, request, now, &mut stored).await?;
@@ -188,7 +188,7 @@ impl<'a> Store<'a> {
             // Only the primary datacenter rotates the key.
             let name = self.names.gossip_secret();
             let keys = self.read(&name).await?.as_ref().and_then(Keys::of);
-            stored.material.gossip = Some(keys.ok_or(SecretError::NotCopied { name })?);
+            stored.secret_values.gossip = Some(keys.ok_or(SecretError::NotCopied { name })?);
             return Ok(());
         }
         let keys = self.gossip_keys(desired.as_deref(), in_use, now).await?;
@@ -201,7 +201,7 @@ impl<'a> Store<'a> {
             None => (is_requested || is_due).then(gossip::new_key),
         };
         stored.is_fulfilled |= request.is_some() && !is_requested && keys.others().is_empty();
-        stored.material.gossip = Some(keys);
+        stored.secret_values.gossip = Some(keys);
         Ok(())
     }
 

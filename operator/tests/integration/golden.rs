@@ -65,13 +65,13 @@ fn build_of(cluster: &ConsulCluster, dns_address: Option<&str>) -> Objects {
     let defaults = Defaults { image: "concord:0.1.0".to_owned(), version: "0.1.0".to_owned() };
     let keys = Keys { primary: "a2V5".to_owned(), last: Some("b2xk".to_owned()), ..Keys::default() };
     let (management, agent) = (Token::new("management"), Token::new("agent"));
-    let material = SecretValues { gossip: cluster.spec.gossip.encrypted.then_some(keys), management, agent };
+    let secret_values = SecretValues { gossip: cluster.spec.gossip.encrypted.then_some(keys), management, agent };
     build(&Input {
         cluster,
         names: Names::of(cluster),
         defaults: &defaults,
-        memory: &PlanState::default(),
-        material: &material,
+        plan_state: &PlanState::default(),
+        secret_values: &secret_values,
         dns_address,
         has_monitors: cluster.spec.acl.enabled,
         allows_host_path: true,

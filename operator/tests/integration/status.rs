@@ -19,7 +19,7 @@ fn cluster() -> ConsulCluster {
 
 fn status_of(outcome: &Outcome, bootstrapped: bool) -> ConsulClusterStatus {
     let defaults = Defaults { image: "concord:1".to_owned(), version: "1".to_owned() };
-    let plan = Plan { memory: PlanState { size: 3, bootstrapped, ..PlanState::default() }, ..Plan::default() };
+    let plan = Plan { plan_state: PlanState { size: 3, bootstrapped, ..PlanState::default() }, ..Plan::default() };
     let servers = Workload { exists: true, current: true, desired: 3, ready: 2, updated: 3 };
     let observed = Observed { servers, ..Observed::default() };
     status(&cluster(), &defaults, &observed, outcome, &plan, 0)

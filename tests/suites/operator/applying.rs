@@ -19,21 +19,21 @@ const NAMESPACE: &str = "spellings";
 /// Returns variants of CPU and memory limits. Numbers and strings are both valid.
 fn limits() -> (Vec<Value>, Vec<Value>) {
     let cpu = ["1000m", "1", "0.05", ".5", "1e0", "50000u", "1.50"].map(Value::from);
-    let memory =
+    let plan_state =
         ["1024Mi", "1Gi", "1073741824", "1e9", "1.5Gi", "600M", "1073741824000m", "1048576Ki"].map(Value::from);
     let cpu = cpu.into_iter().chain([json!(1), json!(0.5), json!(2.0)]).collect();
-    (cpu, memory.into_iter().chain([json!(1_073_741_824_u64), json!(1e9)]).collect())
+    (cpu, plan_state.into_iter().chain([json!(1_073_741_824_u64), json!(1e9)]).collect())
 }
 
 /// Returns variants of the smallest limits, because Kubernetes refuses requests above a limit.
 fn requests() -> (Vec<Value>, Vec<Value>) {
     let cpu = ["0.05", ".05", "50m", "5e-2", "50000u"].map(Value::from);
-    let memory = ["600M", "6e8", "600000k", "600000000000m"].map(Value::from);
-    (cpu.into_iter().chain([json!(0.05)]).collect(), memory.into_iter().chain([json!(600_000_000)]).collect())
+    let plan_state = ["600M", "6e8", "600000k", "600000000000m"].map(Value::from);
+    (cpu.into_iter().chain([json!(0.05)]).collect(), plan_state.into_iter().chain([json!(600_000_000)]).collect())
 }
 
 /// Returns parts of a pod template that the API server drops, completes or normalizes.
-fn templates(memory: &Value) -> Vec<Value> {
+fn templates(plan_state: &Value) -> Vec<Value> {
     let container = |content: Value| {
         let mut container = content;
         container["name"] = "consul".into();
@@ -45,11 +45,11 @@ fn templates(memory: &Value) -> Vec<Value> {
         json!({"spec": {"hostNetwork": false, "nodeSelector": {}, "initContainers": [], "tolerations": []}}),
         json!({"spec": {"tolerations": [{"operator": "Exists"}], "priorityClassName": "", "schedulerName": ""}}),
         json!({"spec": {"securityContext": {"supplementalGroups": [], "sysctls": []}, "shareProcessNamespace": false}}),
-        json!({"spec": {"volumes": [{"name": "more", "emptyDir": {"sizeLimit": memory, "medium": ""}}]}}),
+        json!({"spec": {"volumes": [{"name": "more", "emptyDir": {"sizeLimit": plan_state, "medium": ""}}]}}),
         json!({"spec": {"volumes": [{"name": "host", "hostPath": {"path": "/tmp/x", "type": ""}}]}}),
-        json!({"spec": {"containers": [{"name": "side", "image": "a:1", "command": [], "resources": {"limits": {"memory": memory}}}]}}),
+        json!({"spec": {"containers": [{"name": "side", "image": "a:1", "command": [], "resources": {"limits": {"memory": plan_state}}}]}}),
         container(json!({"env": [{"name": "EMPTY", "value": ""}, {"name": "SET", "value": "1"}]})),
-        container(json!({"resources": {"limits": {"ephemeral-storage": memory}}})),
+        container(json!({"resources": {"limits": {"ephemeral-storage": plan_state}}})),
         container(
             json!({"livenessProbe": {"initialDelaySeconds": 0, "successThreshold": 1}, "stdin": false, "tty": false}),
         ),
@@ -59,14 +59,14 @@ fn templates(memory: &Value) -> Vec<Value> {
 
 /// Returns a spec with the next variant of each field.
 fn spec(number: usize) -> Value {
-    let ((least_cpu, least_memory), (cpu, memory)) = (requests(), limits());
-    let size = memory[number % memory.len()].clone();
+    let ((least_cpu, least_memory), (cpu, plan_state)) = (requests(), limits());
+    let size = plan_state[number % plan_state.len()].clone();
     let mut resources = json!({});
     for (field, name, values) in [
         ("requests", "cpu", least_cpu),
         ("requests", "memory", least_memory),
         ("limits", "cpu", cpu),
-        ("limits", "memory", memory),
+        ("limits", "memory", plan_state),
     ] {
         // The last specs use defaults for fields with fewer variants.
         if let Some(value) = values.get(number) {
@@ -91,8 +91,8 @@ fn applied(world: &World, applied: &Applied, object: &Value) -> Report {
         cluster: &cluster,
         names: Names::of(&cluster),
         defaults: &defaults,
-        memory: &PlanState::default(),
-        material: &SecretValues::default(),
+        plan_state: &PlanState::default(),
+        secret_values: &SecretValues::default(),
         dns_address: Some("10.96.0.53"),
         has_monitors: false,
         allows_host_path: true,

@@ -109,12 +109,12 @@ pub(crate) fn auto_config(reader: &mut Reader<'_>) -> AutoConfigSettings {
 
 /// Validates the settings, with Consul's error messages.
 pub(crate) fn check(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<String>) {
-    for (key, display_name) in
+    for (key, key_path) in
         [("auto_encrypt.ip_san", "AutoEncrypt.IPSAN"), ("auto_config.ip_sans", "auto_config.ip_sans")]
     {
         let texts = reader.text_list(key);
         let wrong = texts.iter().filter(|text| text.parse::<IpAddr>().is_err());
-        warnings.extend(wrong.map(|text| format!("Cannot parse ip {text:?} from {display_name}")));
+        warnings.extend(wrong.map(|text| format!("Cannot parse ip {text:?} from {key_path}")));
     }
     match config.server {
         true => check_server(reader, config, warnings),

@@ -17,23 +17,20 @@ pub(crate) struct Diagnostics {
 }
 
 /// Turns one definition, or a list of them, into a list of registrations.
-pub(crate) fn definitions(fields: &[Field], value: &Value, display_name: &str, notes: &mut Diagnostics) -> Value {
+pub(crate) fn definitions(fields: &[Field], value: &Value, key_path: &str, notes: &mut Diagnostics) -> Value {
     let Some(found) = objects(value) else {
-        notes
-            .wrong
-            .push((display_name.to_owned(), format!("'{display_name}' expected a map, got '{}'", type_name(value))));
+        notes.wrong.push((key_path.to_owned(), format!("'{key_path}' expected a map, got '{}'", type_name(value))));
         return Value::Null;
     };
-    let path =
-        |index: usize| if value.is_array() { format!("{display_name}[{index}]") } else { display_name.to_owned() };
+    let path = |index: usize| if value.is_array() { format!("{key_path}[{index}]") } else { key_path.to_owned() };
     let all = found.iter().enumerate().map(|(index, object)| definition(fields, object, &path(index), notes));
     Value::Array(all.collect())
 }
 
-fn definition(fields: &[Field], object: &Map<String, Value>, display_name: &str, notes: &mut Diagnostics) -> Value {
+fn definition(fields: &[Field], object: &Map<String, Value>, key_path: &str, notes: &mut Diagnostics) -> Value {
     let mut done = Map::new();
     for (key, value) in object {
-        let path = format!("{display_name}.{key}");
+        let path = format!("{key_path}.{key}");
         let Some(field) = field_named(fields, key) else {
             let hint = closest(key, fields.iter().map(|field| field.name));
             let hint = hint.map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
@@ -60,13 +57,13 @@ fn definition(fields: &[Field], object: &Map<String, Value>, display_name: &str,
     Value::Object(done)
 }
 
-fn converted(kind: FieldKind, value: &Value, display_name: &str, notes: &mut Diagnostics) -> Value {
+fn converted(kind: FieldKind, value: &Value, key_path: &str, notes: &mut Diagnostics) -> Value {
     let mut refuse = |name: &str| {
         let got = type_name(value);
-        let has_several = display_name.ends_with("check") && value.is_array();
+        let has_several = key_path.ends_with("check") && value.is_array();
         let fix = if has_several { "; write several checks as checks = [{...}, {...}]" } else { "" };
-        let text = format!("'{display_name}' expected type '{name}', got unconvertible type '{got}'{fix}");
-        notes.wrong.push((display_name.to_owned(), text));
+        let text = format!("'{key_path}' expected type '{name}', got unconvertible type '{got}'{fix}");
+        notes.wrong.push((key_path.to_owned(), text));
         Value::Null
     };
     match kind {
@@ -76,9 +73,7 @@ fn converted(kind: FieldKind, value: &Value, display_name: &str, notes: &mut Dia
         FieldKind::Duration => {
             let text = value.as_str().unwrap_or_default();
             if let Err(error) = parse_nanos(text) {
-                notes
-                    .wrong
-                    .push((display_name.to_owned(), format!("{display_name}: invalid duration: {text:?}: {error}")));
+                notes.wrong.push((key_path.to_owned(), format!("{key_path}: invalid duration: {text:?}: {error}")));
             }
             value.clone()
         }
@@ -90,15 +85,15 @@ fn converted(kind: FieldKind, value: &Value, display_name: &str, notes: &mut Dia
             let Some(found) = objects(value) else { return refuse("map") };
             let mut done = Map::new();
             for (key, item) in found.into_iter().flatten() {
-                done.insert(key.clone(), entry(kind, item, &format!("{display_name}[{key}]"), notes));
+                done.insert(key.clone(), entry(kind, item, &format!("{key_path}[{key}]"), notes));
             }
             Value::Object(done)
         }
         FieldKind::One(fields) => match objects(value).as_deref() {
-            Some([object]) => definition(fields, object, display_name, notes),
+            Some([object]) => definition(fields, object, key_path, notes),
             _ => refuse("map"),
         },
-        FieldKind::Many(fields) => definitions(fields, value, display_name, notes),
+        FieldKind::Many(fields) => definitions(fields, value, key_path, notes),
         FieldKind::Shell => refuse("string"),
         FieldKind::Bool | FieldKind::Text | FieldKind::Free | FieldKind::Tenancy | FieldKind::NoEffect(_) => {
             value.clone()
@@ -107,10 +102,10 @@ fn converted(kind: FieldKind, value: &Value, display_name: &str, notes: &mut Dia
 }
 
 /// Reads one entry of a map.
-fn entry(kind: FieldKind, value: &Value, display_name: &str, notes: &mut Diagnostics) -> Value {
+fn entry(kind: FieldKind, value: &Value, key_path: &str, notes: &mut Diagnostics) -> Value {
     match kind {
-        FieldKind::TextListMap => converted(FieldKind::TextList, value, display_name, notes),
-        FieldKind::ByName(fields) => converted(FieldKind::One(fields), value, display_name, notes),
-        _ => converted(FieldKind::Text, value, display_name, notes),
+        FieldKind::TextListMap => converted(FieldKind::TextList, value, key_path, notes),
+        FieldKind::ByName(fields) => converted(FieldKind::One(fields), value, key_path, notes),
+        _ => converted(FieldKind::Text, value, key_path, notes),
     }
 }

@@ -130,81 +130,81 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// `path` is the key in the schema, `display_name` the path in the document (with the indexes of repeated blocks).
-    fn object(&mut self, object: &Map<String, Value>, path: &str, display_name: &str) {
+    /// `path` is the key in the schema, `key_path` the path in the document (with the indexes of repeated blocks).
+    fn object(&mut self, object: &Map<String, Value>, path: &str, key_path: &str) {
         for (key, value) in object {
             let join = |path: &str| if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
-            let (path, display_name) = (join(path), join(display_name));
+            let (path, key_path) = (join(path), join(key_path));
             if value.is_null() {
                 continue;
             }
             if let Some(setting) = setting(&path) {
-                self.setting(setting, value, &display_name);
+                self.setting(setting, value, &key_path);
             } else if let Some((row, setting)) = renamed(&path).and_then(|row| Some((row, setting(row.new)?))) {
-                self.setting(setting, &(row.convert)(value), &display_name);
+                self.setting(setting, &(row.convert)(value), &key_path);
             } else if is_section(&path) {
-                self.section(value, &path, &display_name);
+                self.section(value, &path, &key_path);
             } else {
-                self.unknown(&path, &display_name);
+                self.unknown(&path, &key_path);
             }
         }
     }
 
-    fn section(&mut self, value: &Value, path: &str, display_name: &str) {
+    fn section(&mut self, value: &Value, path: &str, key_path: &str) {
         match value {
-            Value::Object(object) => self.object(object, path, display_name),
+            Value::Object(object) => self.object(object, path, key_path),
             Value::Array(items) if items.iter().all(Value::is_object) => {
                 for item in items.iter().filter_map(Value::as_object) {
-                    self.object(item, path, display_name);
+                    self.object(item, path, key_path);
                 }
             }
-            other => self.refuse(display_name, format!("'{display_name}' expected a map, got '{}'", type_name(other))),
+            other => self.refuse(key_path, format!("'{key_path}' expected a map, got '{}'", type_name(other))),
         }
     }
 
-    fn setting(&mut self, setting: &'static Setting, value: &Value, display_name: &str) {
+    fn setting(&mut self, setting: &'static Setting, value: &Value, key_path: &str) {
         let mut notes = Diagnostics::default();
         let value = match setting.kind {
-            Kind::Definitions(fields) => definitions(fields, value, display_name, &mut notes),
-            kind => typed(kind, value, display_name).unwrap_or_else(|text| {
-                notes.wrong.push((display_name.to_owned(), text));
+            Kind::Definitions(fields) => definitions(fields, value, key_path, &mut notes),
+            kind => typed(kind, value, key_path).unwrap_or_else(|text| {
+                notes.wrong.push((key_path.to_owned(), text));
                 Value::Null
             }),
         };
         self.layer.warnings.extend(notes.warnings);
         if notes.wrong.is_empty() {
-            let origin = self.origin(display_name);
+            let origin = self.origin(key_path);
             self.layer.accept(setting, value, origin);
         }
-        for (display_name, text) in notes.wrong {
-            self.refuse(&display_name, text);
+        for (key_path, text) in notes.wrong {
+            self.refuse(&key_path, text);
         }
     }
 
-    fn unknown(&mut self, path: &str, display_name: &str) {
+    fn unknown(&mut self, path: &str, key_path: &str) {
         let (parent, last) = path.rsplit_once('.').unwrap_or(("", path));
         let siblings = settings().flat_map(|row| [row.key, row.alias]).filter_map(|key| {
             let rest = if parent.is_empty() { key } else { key.strip_prefix(parent)?.strip_prefix('.')? };
             rest.split('.').next().filter(|name| !name.is_empty())
         });
         let hint = closest(last, siblings).map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
-        self.refuse(display_name, format!("invalid config key {display_name}{hint}"));
+        self.refuse(key_path, format!("invalid config key {key_path}{hint}"));
     }
 
-    fn refuse(&mut self, display_name: &str, text: String) {
-        let origin = self.origin(display_name);
+    fn refuse(&mut self, key_path: &str, text: String) {
+        let origin = self.origin(key_path);
         self.layer.refuse(origin, text, true);
     }
 
-    fn origin(&self, display_name: &str) -> Origin {
-        Origin { source: self.source.clone(), line: self.lines.get(display_name).copied() }
+    fn origin(&self, key_path: &str) -> Origin {
+        Origin { source: self.source.clone(), line: self.lines.get(key_path).copied() }
     }
 }
 
 /// Checks a value's type; single values of structured kinds may come as a list of blocks.
-fn typed(kind: Kind, value: &Value, display_name: &str) -> Result<Value, String> {
+fn typed(kind: Kind, value: &Value, key_path: &str) -> Result<Value, String> {
     let expected =
-        |name: &str| format!("'{display_name}' expected type '{name}', got unconvertible type '{}'", type_name(value));
+        |name: &str| format!("'{key_path}' expected type '{name}', got unconvertible type '{}'", type_name(value));
     match kind {
         Kind::Bool if !value.is_boolean() => Err(expected("bool")),
         Kind::Int => whole(value).map(Value::from).ok_or_else(|| expected("int")),
@@ -213,19 +213,19 @@ fn typed(kind: Kind, value: &Value, display_name: &str) -> Result<Value, String>
         Kind::TextList => match value {
             Value::Array(items) => {
                 for (index, item) in items.iter().enumerate() {
-                    typed(Kind::Text, item, &format!("{display_name}[{index}]"))?;
+                    typed(Kind::Text, item, &format!("{key_path}[{index}]"))?;
                 }
                 Ok(value.clone())
             }
-            other => Err(format!("'{display_name}': source data must be an array or slice, got {}", type_name(other))),
+            other => Err(format!("'{key_path}': source data must be an array or slice, got {}", type_name(other))),
         },
         Kind::TextMap | Kind::DurationMap => {
             let mut merged = Map::new();
             for object in
-                objects(value).ok_or_else(|| format!("'{display_name}' expected a map, got '{}'", type_name(value)))?
+                objects(value).ok_or_else(|| format!("'{key_path}' expected a map, got '{}'", type_name(value)))?
             {
                 for (key, item) in object {
-                    merged.insert(key.clone(), typed(Kind::Text, item, &format!("{display_name}[{key}]"))?);
+                    merged.insert(key.clone(), typed(Kind::Text, item, &format!("{key_path}[{key}]"))?);
                 }
             }
             Ok(Value::Object(merged))

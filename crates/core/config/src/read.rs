@@ -180,14 +180,14 @@ impl<'a> Reader<'a> {
             .collect()
     }
 
-    fn parsed_duration(&mut self, key: &'static str, display_name: &str, text: &str) -> Duration {
+    fn parsed_duration(&mut self, key: &'static str, key_path: &str, text: &str) -> Duration {
         if text.is_empty() {
             return Duration::ZERO;
         }
         match parse_nanos(text).map(u64::try_from) {
             Ok(Ok(nanos)) => return Duration::from_nanos(nanos),
-            Ok(Err(_)) => self.refuse(key, &format!("{display_name} cannot be {text:?}. Must not be negative")),
-            Err(error) => self.refuse(key, &format!("{display_name}: invalid duration: {text:?}: {error}")),
+            Ok(Err(_)) => self.refuse(key, &format!("{key_path} cannot be {text:?}. Must not be negative")),
+            Err(error) => self.refuse(key, &format!("{key_path}: invalid duration: {text:?}: {error}")),
         }
         Duration::ZERO
     }

@@ -39,7 +39,7 @@ impl Control {
     }
 
     /// Returns whether a cached result of this age is acceptable. Results that are updated continuously have no age.
-    fn takes(self, age: Duration) -> bool {
+    fn accepts(self, age: Duration) -> bool {
         age.is_zero() || (!self.must_revalidate && self.max_age.is_none_or(|max| age <= max))
     }
 }
@@ -77,7 +77,7 @@ impl Call<'_> {
             // No server can report a revocation.
             self.caller().await?;
         }
-        if control.takes(held.age()) {
+        if control.accepts(held.age()) {
             return reply(&held, wanted, is_hit);
         }
         match self.catalog_read(options, query).await {
@@ -149,9 +149,9 @@ mod tests {
         let seconds = Duration::from_secs;
         let control = Control::parse("no-transform, Max-Age=5,stale-if-error=30").expect("a header");
         assert_eq!((control.max_age, control.stale_if_error), (Some(seconds(5)), Some(seconds(30))));
-        assert!(control.takes(seconds(5)) && !control.takes(seconds(6)));
+        assert!(control.accepts(seconds(5)) && !control.accepts(seconds(6)));
         let control = Control::parse("must-revalidate").expect("a header");
-        assert!(control.takes(seconds(0)) && !control.takes(seconds(1)));
+        assert!(control.accepts(seconds(0)) && !control.accepts(seconds(1)));
         assert_eq!(Control::parse("max-age=x"), None);
         assert_eq!(Control::parse(""), Some(Control::default()));
     }

@@ -76,12 +76,12 @@ pub struct Connection {
 }
 
 /// Guard that cancels a call if its future is dropped before the response arrives.
-struct TakeBack<'a> {
+struct CancelOnDrop<'a> {
     connection: &'a Connection,
     call: u64,
 }
 
-impl Drop for TakeBack<'_> {
+impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         let waited =
             self.connection.shared.with_waiting(|it| it.as_mut().is_some_and(|it| it.remove(&self.call).is_some()));
@@ -130,7 +130,7 @@ impl Connection {
             Err(_) => return Err(not_sent("no response to the handshake".to_owned())),
         };
         match HandshakeResponse::decode(response) {
-            Ok(HandshakeResponse::Yes) => Ok(Self::run(wire)),
+            Ok(HandshakeResponse::Accepted) => Ok(Self::run(wire)),
             Ok(HandshakeResponse::WrongServer) => Err(not_sent("another server has this address now".to_owned())),
             Ok(HandshakeResponse::WrongVersion) => Err(not_sent("it uses another version of the protocol".to_owned())),
             Ok(HandshakeResponse::Full) => Err(not_sent("it has too many connections".to_owned())),
@@ -191,7 +191,7 @@ impl Connection {
         if !open {
             return Err(closed());
         }
-        let _take_back = TakeBack { connection: self, call };
+        let _take_back = CancelOnDrop { connection: self, call };
         let frame = Frame { kind: Kind::Call, method, call, payload };
         if self.frames.send(frame).await.is_err() {
             return Err(closed());

@@ -69,7 +69,7 @@ pub struct HandshakeRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandshakeResponse {
     /// The connection is accepted.
-    Yes,
+    Accepted,
     /// The server has another ID than expected.
     WrongServer,
     /// The version is not supported.
@@ -89,9 +89,9 @@ pub enum HandshakeResponse {
 impl HandshakeResponse {
     fn from_byte(byte: u8) -> Option<Self> {
         use HandshakeResponse::{
-            AutoConfigDisabled, Full, NotAServer, WantsCertificate, WantsTls, WrongServer, WrongVersion, Yes,
+            Accepted, AutoConfigDisabled, Full, NotAServer, WantsCertificate, WantsTls, WrongServer, WrongVersion,
         };
-        [Yes, WrongServer, WrongVersion, Full, NotAServer, WantsTls, WantsCertificate, AutoConfigDisabled]
+        [Accepted, WrongServer, WrongVersion, Full, NotAServer, WantsTls, WantsCertificate, AutoConfigDisabled]
             .into_iter()
             .find(|it| *it as u8 == byte)
     }

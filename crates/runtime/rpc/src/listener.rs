@@ -293,7 +293,7 @@ async fn handshake<H: Handler>(
                 }
             };
             match checked {
-                Ok(()) => (HandshakeResponse::Yes, Some(handshake)),
+                Ok(()) => (HandshakeResponse::Accepted, Some(handshake)),
                 Err(cause) => {
                     tracing::warn!(%peer, %cause, connection_kind = ?handshake.connection_kind, "refused a server RPC connection");
                     (refusal, None)

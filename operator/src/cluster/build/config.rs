@@ -20,14 +20,14 @@ pub const TLS_DIR: &str = "/consul/tls";
 
 /// Returns the servers' ConfigMap.
 pub fn server(input: &Input<'_>) -> Value {
-    let memory = input.memory;
+    let plan_state = input.plan_state;
     // After the cluster was bootstrapped, a server without data may only join. Otherwise, empty servers could bootstrap
     // a second cluster.
-    let mut bootstrap = match memory.bootstrapped {
+    let mut bootstrap = match plan_state.bootstrapped {
         true => json!({}),
-        false => json!({"bootstrap_expect": memory.size_or(input.spec().server.replicas)}),
+        false => json!({"bootstrap_expect": plan_state.size_or(input.spec().server.replicas)}),
     };
-    if let Some(recovery) = &memory.recovery {
+    if let Some(recovery) = &plan_state.recovery {
         bootstrap["recover_raft"] = json!({"id": recovery.id, "peers": recovery.peers});
     }
     let settings = server_settings(&input.names, input.spec());
@@ -41,19 +41,19 @@ pub fn client(input: &Input<'_>) -> Value {
 
 /// Returns the Secret with the keys and tokens of the agents of a component.
 pub fn secret(input: &Input<'_>, component: &str) -> Value {
-    let material = input.material;
+    let secret_values = input.secret_values;
     let mut settings = Map::new();
-    if let Some(keys) = &material.gossip {
+    if let Some(keys) = &secret_values.gossip {
         settings.insert("encrypt".to_owned(), keys.primary.clone().into());
         settings.insert("encrypt_also".to_owned(), keys.others().into());
     }
     if input.spec().acl.enabled {
-        let mut tokens = json!({"agent": material.agent.secret()});
+        let mut tokens = json!({"agent": secret_values.agent.secret()});
         if component == "server" {
             let purpose = if input.spec().federation.follows() { "replication" } else { "initial_management" };
-            tokens[purpose] = material.management.secret().into();
+            tokens[purpose] = secret_values.management.secret().into();
             if input.spec().migration.is_some() {
-                settings.insert("migration".to_owned(), json!({"token": material.management.secret()}));
+                settings.insert("migration".to_owned(), json!({"token": secret_values.management.secret()}));
             }
         }
         settings.insert("acl".to_owned(), json!({"tokens": tokens}));

@@ -45,9 +45,9 @@ pub struct Input<'a> {
     /// The operator's own image and version.
     pub defaults: &'a Defaults,
     /// Decisions of earlier reconciliations.
-    pub memory: &'a PlanState,
+    pub plan_state: &'a PlanState,
     /// Keys and tokens.
-    pub material: &'a SecretValues,
+    pub secret_values: &'a SecretValues,
     /// Address of the DNS Service, once Kubernetes has assigned it.
     pub dns_address: Option<&'a str>,
     /// The Prometheus operator is installed.

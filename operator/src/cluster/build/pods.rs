@@ -38,8 +38,8 @@ pub fn server(input: &Input<'_>, settings: &Value) -> Value {
         push(&mut pod["volumes"], json!({"name": "data", "emptyDir": {}}));
     }
     let mut template = template(names, "server", settings, &pod);
-    if !input.memory.restart.is_empty() {
-        template["metadata"]["annotations"][RESTARTED_BY] = input.memory.restart.clone().into();
+    if !input.plan_state.restart.is_empty() {
+        template["metadata"]["annotations"][RESTARTED_BY] = input.plan_state.restart.clone().into();
     }
     changed(template, &spec.server.pod_template)
 }

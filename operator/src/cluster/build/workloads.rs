@@ -10,7 +10,7 @@ use super::{Input, config, pods};
 /// runs. Only the operator deletes pods to replace them, because the order matters for the quorum.
 pub fn servers(input: &Input<'_>) -> Value {
     let (names, spec) = (&input.names, input.spec());
-    let replicas = if spec.hibernate { 0 } else { input.memory.size_or(spec.server.replicas) };
+    let replicas = if spec.hibernate { 0 } else { input.plan_state.size_or(spec.server.replicas) };
     let settings = config::server_settings(names, spec);
     let mut object = json!({
         "apiVersion": "apps/v1",

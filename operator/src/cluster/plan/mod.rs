@@ -155,7 +155,7 @@ pub struct Plan {
     /// Next action.
     pub action: Action,
     /// Decisions to store before the action is executed.
-    pub memory: PlanState,
+    pub plan_state: PlanState,
     /// Result of the one-time operation, if it ended.
     pub finished: Option<RequestResult>,
 }
@@ -163,7 +163,7 @@ pub struct Plan {
 impl Plan {
     /// Records an operation that is not a step of the plan itself.
     pub fn operate(&mut self, type_: &str, step: &str, old: Option<&Operation>, now: i64) {
-        self.memory.operation = Some(operation(type_, step, "", old, now));
+        self.plan_state.operation = Some(operation(type_, step, "", old, now));
     }
 }
 
@@ -205,7 +205,7 @@ impl Step {
 struct PlanInputs<'a> {
     desired: &'a PlanSpec,
     observed: &'a Observed,
-    memory: &'a PlanState,
+    plan_state: &'a PlanState,
     now: i64,
 }
 
@@ -238,7 +238,7 @@ impl PlanInputs<'_> {
 
     /// Reports whether all requested servers exist, vote and are ready.
     fn all_well(&self) -> bool {
-        let size = usize::try_from(self.memory.size).unwrap_or_default();
+        let size = usize::try_from(self.plan_state.size).unwrap_or_default();
         self.observed.leader().is_some() && self.observed.healthy_count() == size && self.observed.voters() >= size
     }
 
@@ -260,24 +260,24 @@ impl PlanInputs<'_> {
     }
 
     fn operation(&self, type_: &str) -> Option<&Operation> {
-        self.memory.operation.as_ref().filter(|operation| operation.type_ == type_)
+        self.plan_state.operation.as_ref().filter(|operation| operation.type_ == type_)
     }
 }
 
 /// Returns the next action. `now` is in seconds since 1970.
-pub fn plan(desired: &PlanSpec, observed: &Observed, memory: &PlanState, now: i64) -> Plan {
-    let mut next = remembered(desired, observed, memory);
-    let inputs = PlanInputs { desired, observed, memory: &next, now };
+pub fn plan(desired: &PlanSpec, observed: &Observed, plan_state: &PlanState, now: i64) -> Plan {
+    let mut next = remembered(desired, observed, plan_state);
+    let inputs = PlanInputs { desired, observed, plan_state: &next, now };
     let (step, finished) = if observed.raft.is_none() { quorum::without_leader(&inputs) } else { with_leader(&inputs) };
     let recovery = match (&finished, &step) {
         (Some(_), _) => None,
         (None, Some(step)) if step.type_ == quorum::RECOVER => {
-            memory.recovery.clone().or_else(|| quorum::recovery(&inputs))
+            plan_state.recovery.clone().or_else(|| quorum::recovery(&inputs))
         }
-        _ => memory.recovery.clone().filter(|_| observed.raft.is_none()),
+        _ => plan_state.recovery.clone().filter(|_| observed.raft.is_none()),
     };
     let restart = request::restart_of_all(&inputs);
-    let old = memory.operation.clone();
+    let old = plan_state.operation.clone();
     next.recovery = recovery;
     if let Some(restart) = restart {
         next.restart = restart;
@@ -290,7 +290,7 @@ pub fn plan(desired: &PlanSpec, observed: &Observed, memory: &PlanState, now: i6
         message,
         finished_at: time_text(now),
     });
-    Plan { action: step.map(|step| step.action).unwrap_or_default(), memory: next, finished }
+    Plan { action: step.map(|step| step.action).unwrap_or_default(), plan_state: next, finished }
 }
 
 /// Result of a request: whether it succeeded, and a message.
@@ -311,8 +311,8 @@ fn with_leader(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>
 }
 
 /// Returns the memory, updated from the observed state.
-fn remembered(desired: &PlanSpec, observed: &Observed, memory: &PlanState) -> PlanState {
-    let mut next = memory.clone();
+fn remembered(desired: &PlanSpec, observed: &Observed, plan_state: &PlanState) -> PlanState {
+    let mut next = plan_state.clone();
     if next.size == 0 {
         // If the memory is empty but servers exist, they must not be removed at once.
         next.size = if observed.servers.desired > 0 { observed.servers.desired } else { desired.replicas };

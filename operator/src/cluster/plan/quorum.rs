@@ -44,19 +44,19 @@ fn survivors<'a>(observed: &'a Observed, voters: &[String]) -> Vec<&'a ServerPod
 }
 
 fn recover(inputs: &PlanInputs<'_>) -> (Option<Step>, Option<RequestOutcome>) {
-    if inputs.memory.recovery.is_none() {
-        if !is_lost(inputs.observed, &inputs.memory.voters, inputs.memory.size) {
+    if inputs.plan_state.recovery.is_none() {
+        if !is_lost(inputs.observed, &inputs.plan_state.voters, inputs.plan_state.size) {
             let reason =
                 "the majority may not be lost: wait for the servers, or resolve the problems that prevent their start";
             return (None, Some((false, reason.to_owned())));
         }
-        if survivors(inputs.observed, &inputs.memory.voters).is_empty() {
+        if survivors(inputs.observed, &inputs.plan_state.voters).is_empty() {
             return (None, Some((false, "no remaining server has data; restore a backup".to_owned())));
         }
         return (Some(Step::wait(RECOVER, "WriteSettings", "")), None);
     }
     let started = inputs.operation(RECOVER).map_or(inputs.now, |operation| time_seconds(&operation.started_at));
-    let peers = inputs.memory.recovery.iter().flat_map(|recovery| &recovery.peers);
+    let peers = inputs.plan_state.recovery.iter().flat_map(|recovery| &recovery.peers);
     let ids: Vec<&str> = peers.filter_map(|peer| peer.split('@').next()).collect();
     let is_old = |pod: &&ServerPod| pod.created < started || inputs.now - pod.created > RETRY_SECONDS;
     let chosen = |pod: &&ServerPod| !pod.terminating && pod.id.as_deref().is_some_and(|id| ids.contains(&id));
@@ -75,7 +75,7 @@ pub fn recovery(inputs: &PlanInputs<'_>) -> Option<RaftRecovery> {
     let peer = |pod: &ServerPod| {
         Some(format!("{}@{}", pod.id.as_ref()?, model::host_and_port(pod.address.as_ref()?, PORT_RPC)))
     };
-    let peers = survivors(inputs.observed, &inputs.memory.voters).into_iter().filter_map(peer).collect();
+    let peers = survivors(inputs.observed, &inputs.plan_state.voters).into_iter().filter_map(peer).collect();
     Some(RaftRecovery { id, peers })
 }
 
@@ -84,7 +84,7 @@ pub fn recovery(inputs: &PlanInputs<'_>) -> Option<RaftRecovery> {
 fn start_over(inputs: &PlanInputs<'_>) -> Option<Step> {
     let desired = inputs.desired.replicas;
     let waits = inputs.observed.pods.iter().any(|pod| pod.address.is_none());
-    if inputs.memory.bootstrapped || inputs.memory.size == desired || !waits {
+    if inputs.plan_state.bootstrapped || inputs.plan_state.size == desired || !waits {
         return None;
     }
     let pods = inputs.observed.pods.iter().map(|pod| pod.name.clone()).collect();

@@ -10,7 +10,7 @@ const REPLACE: &str = "ReplaceServer";
 /// reported its ID, so that a server that is only down is not removed.
 pub fn stale_peer(inputs: &PlanInputs<'_>) -> Option<Step> {
     let pods = &inputs.observed.pods;
-    let complete = i32::try_from(pods.len()).is_ok_and(|count| count >= inputs.memory.size)
+    let complete = i32::try_from(pods.len()).is_ok_and(|count| count >= inputs.plan_state.size)
         && pods.iter().all(|pod| pod.id.is_some());
     if inputs.desired.has_others || !complete {
         return None;
@@ -23,7 +23,7 @@ pub fn stale_peer(inputs: &PlanInputs<'_>) -> Option<Step> {
 /// Cleans up after the removal of a server: deletes its pod, then its volume.
 pub fn finish_removal(inputs: &PlanInputs<'_>) -> Option<Step> {
     let target = &inputs.operation(DOWN)?.target;
-    if (0..inputs.memory.size).any(|ordinal| inputs.name(ordinal) == *target) {
+    if (0..inputs.plan_state.size).any(|ordinal| inputs.name(ordinal) == *target) {
         return None;
     }
     if inputs.pod(target).is_some() {
@@ -72,7 +72,7 @@ fn majority_without(inputs: &PlanInputs<'_>, pod: &str) -> bool {
 /// New servers all start at the same time: they have no vote until they have caught up, so they cannot affect the
 /// quorum. Servers are removed one at a time, in descending order, as a StatefulSet requires.
 pub fn resize(inputs: &PlanInputs<'_>) -> Option<Step> {
-    let (size, desired) = (inputs.memory.size, inputs.desired.replicas);
+    let (size, desired) = (inputs.plan_state.size, inputs.desired.replicas);
     if size > desired {
         return Some(shrink(inputs, &inputs.name(size - 1)));
     }
@@ -84,7 +84,7 @@ pub fn resize(inputs: &PlanInputs<'_>) -> Option<Step> {
 }
 
 fn shrink(inputs: &PlanInputs<'_>, target: &str) -> Step {
-    let Some(peer) = inputs.peer_of(target) else { return Step::resize(DOWN, target, inputs.memory.size - 1) };
+    let Some(peer) = inputs.peer_of(target) else { return Step::resize(DOWN, target, inputs.plan_state.size - 1) };
     if !majority_without(inputs, target) {
         return Step::wait(DOWN, "AwaitOthers", target);
     }

@@ -292,16 +292,16 @@ fn run(events: &[(Event, usize)]) {
         window_open: true,
         ..PlanSpec::default()
     };
-    let mut memory = PlanState::default();
+    let mut plan_state = PlanState::default();
     let mut reconcile_once = |world: &mut World, desired: &mut PlanSpec| {
         world.reconcile_once();
-        let plan = plan(desired, &world.observed(), &memory, world.now);
-        memory = plan.memory.clone();
+        let plan = plan(desired, &world.observed(), &plan_state, world.now);
+        plan_state = plan.plan_state.clone();
         if plan.finished.is_some() {
             desired.request = None;
         }
         world.act(&plan.action);
-        world.size = memory.size;
+        world.size = plan_state.size;
     };
     for (number, (event, passes)) in events.iter().enumerate() {
         // Only faults that the cluster can tolerate are injected. The recovery tests cover the others.

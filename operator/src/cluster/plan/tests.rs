@@ -61,7 +61,7 @@ fn desired(replicas: i32) -> PlanSpec {
     }
 }
 
-fn memory(size: i32) -> PlanState {
+fn plan_state(size: i32) -> PlanState {
     PlanState {
         size,
         bootstrapped: true,
@@ -71,7 +71,7 @@ fn memory(size: i32) -> PlanState {
 }
 
 fn act(desired: &PlanSpec, observed: &Observed, size: i32) -> Action {
-    plan(desired, observed, &memory(size), NOW).action
+    plan(desired, observed, &plan_state(size), NOW).action
 }
 
 fn restart(ordinal: i32) -> Action {
@@ -88,8 +88,8 @@ fn request(act: Act) -> Option<Request> {
 
 #[test]
 fn an_up_to_date_cluster_is_left_alone() {
-    let plan = plan(&desired(3), &observed(&[(true, "new"); 3], Some(0)), &memory(3), NOW);
-    assert_eq!(plan, Plan { memory: memory(3), ..Plan::default() });
+    let plan = plan(&desired(3), &observed(&[(true, "new"); 3], Some(0)), &plan_state(3), NOW);
+    assert_eq!(plan, Plan { plan_state: plan_state(3), ..Plan::default() });
 }
 
 #[test]
@@ -144,10 +144,10 @@ fn supervised_updates_wait_before_the_leader_and_windows_before_all_servers() {
 
 #[test]
 fn more_servers_start_at_once_when_all_are_well() {
-    let well = plan(&desired(5), &observed(&[(true, "new"); 3], Some(0)), &memory(3), NOW);
-    assert_eq!((well.action, well.memory.size), (Action::None, 5));
+    let well = plan(&desired(5), &observed(&[(true, "new"); 3], Some(0)), &plan_state(3), NOW);
+    assert_eq!((well.action, well.plan_state.size), (Action::None, 5));
     let unready = observed(&[(true, "new"), (true, "new"), (false, "new")], Some(0));
-    assert_eq!(plan(&desired(5), &unready, &memory(3), NOW).memory.size, 3);
+    assert_eq!(plan(&desired(5), &unready, &plan_state(3), NOW).plan_state.size, 3);
 }
 
 #[test]
@@ -160,15 +160,15 @@ fn scaling_down_removes_servers_one_by_one_with_their_volumes() {
     // follows.
     let mut left = observed(&[(true, "new"); 5], Some(0));
     left.raft.as_mut().expect("a leader").servers.pop();
-    let shrunk = plan(&three, &left, &memory(5), NOW);
-    assert_eq!((shrunk.action, shrunk.memory.size), (Action::None, 4));
-    let ending = plan(&three, &left, &shrunk.memory, NOW);
-    assert_eq!((ending.action, ending.memory.size), (Action::None, 4));
+    let shrunk = plan(&three, &left, &plan_state(5), NOW);
+    assert_eq!((shrunk.action, shrunk.plan_state.size), (Action::None, 4));
+    let ending = plan(&three, &left, &shrunk.plan_state, NOW);
+    assert_eq!((ending.action, ending.plan_state.size), (Action::None, 4));
     left.pods.pop();
-    let gone = plan(&three, &left, &ending.memory, NOW);
+    let gone = plan(&three, &left, &ending.plan_state, NOW);
     assert_eq!(gone.action, Action::DeleteVolume { claim: "data-s-4".to_owned(), pod: None });
     left.claims.pop();
-    assert_eq!(plan(&three, &left, &gone.memory, NOW).action, Action::Leave { pod: "s-3".to_owned() });
+    assert_eq!(plan(&three, &left, &gone.plan_state, NOW).action, Action::Leave { pod: "s-3".to_owned() });
 }
 
 #[test]
@@ -215,34 +215,34 @@ fn a_lost_majority_is_recovered_only_when_confirmed() {
     for ordinal in [1, 2] {
         lost.pods[ordinal].id = Some(format!("id-new-{ordinal}"));
     }
-    assert!(is_lost(&lost, &memory(3).voters, 3));
+    assert!(is_lost(&lost, &plan_state(3).voters, 3));
     assert_eq!(act(&desired(3), &lost, 3), Action::None);
     let asked =
         |confirm: &str| PlanSpec { request: request(Act::RecoverQuorum { confirm: confirm.to_owned() }), ..desired(3) };
-    let refused = plan(&asked("other"), &lost, &memory(3), NOW).finished.expect("it ends");
+    let refused = plan(&asked("other"), &lost, &plan_state(3), NOW).finished.expect("it ends");
     assert!(!refused.succeeded && refused.message.contains("\"c\""), "{refused:?}");
-    let first = plan(&asked("c"), &lost, &memory(3), NOW);
+    let first = plan(&asked("c"), &lost, &plan_state(3), NOW);
     assert_eq!(first.action, Action::None);
-    assert_eq!(first.memory.recovery.as_ref().expect("written down").peers, ["id-0@10.0.0.0:8300"]);
-    let second = plan(&asked("c"), &lost, &first.memory, NOW + 1);
+    assert_eq!(first.plan_state.recovery.as_ref().expect("written down").peers, ["id-0@10.0.0.0:8300"]);
+    let second = plan(&asked("c"), &lost, &first.plan_state, NOW + 1);
     assert_eq!(second.action, restart(0));
     lost.pods[0].created = NOW + 1;
-    assert_eq!(plan(&asked("c"), &lost, &second.memory, NOW + 2).action, Action::None);
+    assert_eq!(plan(&asked("c"), &lost, &second.plan_state, NOW + 2).action, Action::None);
     let mut back = observed(&[(true, "new")], Some(0));
     back.pods.extend(lost.pods.drain(1..));
-    let done = plan(&asked("c"), &back, &second.memory, NOW + 3);
+    let done = plan(&asked("c"), &back, &second.plan_state, NOW + 3);
     assert!(done.finished.expect("it ends").succeeded);
-    assert_eq!(done.memory.recovery, None);
+    assert_eq!(done.plan_state.recovery, None);
 }
 
 #[test]
 fn stopped_servers_are_not_treated_as_lost() {
     let mut hibernated = observed(&[(false, "new"); 3], None);
     hibernated.pods[1].id = None;
-    assert!(!is_lost(&hibernated, &memory(3).voters, 3));
+    assert!(!is_lost(&hibernated, &plan_state(3).voters, 3));
     hibernated.claims[1].lost = true;
     hibernated.pods[2].id = Some("id-new".to_owned());
-    assert!(is_lost(&hibernated, &memory(3).voters, 3));
+    assert!(is_lost(&hibernated, &plan_state(3).voters, 3));
 }
 
 #[test]
@@ -251,22 +251,22 @@ fn requests_end_when_they_are_done() {
     let asked = |act| PlanSpec { request: request(act), ..desired(3) };
     let to = |pod: &str| asked(Act::TransferLeader { to: Some(pod.to_owned()) });
     assert_eq!(act(&to("s-1"), &well, 3), transfer(1));
-    assert!(plan(&to("s-0"), &well, &memory(3), NOW).finished.expect("it ends").succeeded);
-    assert!(!plan(&to("s-9"), &well, &memory(3), NOW).finished.expect("it ends").succeeded);
+    assert!(plan(&to("s-0"), &well, &plan_state(3), NOW).finished.expect("it ends").succeeded);
+    assert!(!plan(&to("s-9"), &well, &plan_state(3), NOW).finished.expect("it ends").succeeded);
 
     let again = asked(Act::Restart { pod: Some("s-1".to_owned()) });
-    let begun = plan(&again, &well, &memory(3), NOW);
+    let begun = plan(&again, &well, &plan_state(3), NOW);
     assert_eq!((begun.action, begun.finished), (restart(1), None));
     let mut new = well.clone();
     new.pods[1].created = NOW + 1;
-    assert!(plan(&again, &new, &begun.memory, NOW + 5).finished.expect("it ends").succeeded);
+    assert!(plan(&again, &new, &begun.plan_state, NOW + 5).finished.expect("it ends").succeeded);
 
     let all = asked(Act::Restart { pod: None });
-    let begun = plan(&all, &well, &memory(3), NOW);
-    assert_eq!((begun.memory.restart.as_str(), begun.finished.clone()), ("r", None));
+    let begun = plan(&all, &well, &plan_state(3), NOW);
+    assert_eq!((begun.plan_state.restart.as_str(), begun.finished.clone()), ("r", None));
     let mut applied = well;
     applied.restarted_by = "r".to_owned();
-    assert!(plan(&all, &applied, &begun.memory, NOW + 1).finished.expect("it ends").succeeded);
+    assert!(plan(&all, &applied, &begun.plan_state, NOW + 1).finished.expect("it ends").succeeded);
 }
 
 #[test]
@@ -275,7 +275,7 @@ fn the_number_of_servers_can_change_before_the_bootstrap() {
     waiting.pods[2].address = None;
     let new = PlanState { size: 3, ..PlanState::default() };
     let plan = plan(&desired(1), &waiting, &new, NOW);
-    assert_eq!(plan.memory.size, 1);
+    assert_eq!(plan.plan_state.size, 1);
     assert!(matches!(plan.action, Action::Restart { pods } if pods.len() == 3));
     assert_eq!(act(&desired(1), &waiting, 3), Action::None);
 }

@@ -72,7 +72,7 @@ fn unlock(draft: &mut Draft, index: u64, change: KvChange) -> Outcome {
     if !existing.session.eq_ignore_ascii_case(&change.session) {
         return Outcome::Bool(false);
     }
-    draft.let_go(&existing);
+    draft.release_lock(&existing);
     let entry = KvEntry { session: SessionId::default(), ..draft.written(index, change) };
     draft.put_entry(index, entry);
     Outcome::Bool(true)

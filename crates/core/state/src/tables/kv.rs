@@ -118,7 +118,7 @@ impl Draft {
 
     pub(crate) fn delete_key(&mut self, index: u64, key: &Key) {
         if let Some(entry) = self.tables.kv.remove(key, &mut self.changes) {
-            self.let_go(&entry);
+            self.release_lock(&entry);
             self.forget_expiry(&entry);
             self.remember_deletion(index, &entry);
             self.insert_tombstone(index, key);
@@ -132,7 +132,7 @@ impl Draft {
         let is_noted = |entry: &&Arc<KvEntry>| has_history || !entry.session.is_empty() || expires(entry);
         let noted: Vec<Arc<KvEntry>> = self.tables.kv.prefix(prefix).filter(is_noted).cloned().collect();
         for entry in noted {
-            self.let_go(&entry);
+            self.release_lock(&entry);
             self.forget_expiry(&entry);
             self.remember_deletion(index, &entry);
         }

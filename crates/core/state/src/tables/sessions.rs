@@ -63,7 +63,7 @@ impl Draft {
     }
 
     /// Records that the lock of an entry was released.
-    pub(crate) fn let_go(&mut self, entry: &KvEntry) {
+    pub(crate) fn release_lock(&mut self, entry: &KvEntry) {
         if !entry.session.is_empty() {
             self.tables.held_locks.remove(&held_key(&entry.session, &entry.key), &mut self.changes);
         }
@@ -119,7 +119,7 @@ impl Draft {
         let Some(entry) = self.tables.kv.get(locked).cloned() else { return };
         match behavior {
             SessionBehavior::Release => {
-                self.let_go(&entry);
+                self.release_lock(&entry);
                 let free = KvEntry { session: SessionId::default(), modify_index: index, ..KvEntry::clone(&entry) };
                 self.put_entry(index, free);
             }

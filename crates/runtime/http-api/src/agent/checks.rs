@@ -19,7 +19,7 @@ pub struct RowFilter {
 impl RowFilter {
     /// Returns whether the row matches.
     #[must_use]
-    pub fn takes(&self, row: &Json) -> bool {
+    pub fn matches(&self, row: &Json) -> bool {
         self.filter.matches(&JsonRow { value: row, schema: self.schema })
     }
 }
@@ -47,7 +47,7 @@ pub async fn checks(call: &Call<'_>) -> Answer {
                 continue;
             }
             let row = serde_json::to_value(&*entry.check).map_err(|error| Failure::internal(error.to_string()))?;
-            if filter.as_ref().is_none_or(|filter| filter.takes(&row)) {
+            if filter.as_ref().is_none_or(|filter| filter.matches(&row)) {
                 rendered.insert(id.to_string(), row);
             }
         }

@@ -119,7 +119,7 @@ pub async fn members(call: &Call<'_>) -> Answer {
         None => Vec::new(),
     };
     if let Some(filter) = filter {
-        listed.retain(|member| filter.takes(&json!(member)));
+        listed.retain(|member| filter.matches(&json!(member)));
     }
     Reply::json_of(&listed)
 }

@@ -37,7 +37,7 @@ pub async fn services(call: &Call<'_>) -> Answer {
             }
             let view = serde_json::to_value(AgentService::new(&entry.service, &call.state.datacenter))
                 .map_err(|error| Failure::internal(error.to_string()))?;
-            if filter.as_ref().is_none_or(|filter| filter.takes(&view)) {
+            if filter.as_ref().is_none_or(|filter| filter.matches(&view)) {
                 rendered.insert(id.to_string(), view);
             }
         }

@@ -147,7 +147,7 @@ async fn invalid_frames_close_the_connection_and_invalid_calls_get_an_error() {
         stream.write_all(&handshake).await.unwrap();
         let mut insert_remote_token = [0; HANDSHAKE_RESPONSE_BYTES];
         stream.read_exact(&mut insert_remote_token).await.unwrap();
-        assert_eq!(HandshakeResponse::decode(insert_remote_token), Ok(HandshakeResponse::Yes));
+        assert_eq!(HandshakeResponse::decode(insert_remote_token), Ok(HandshakeResponse::Accepted));
         for method in 0..=40u8 {
             let payload = [0xC1u8, 0xFF, 0x00, method];
             let mut frame = Vec::new();
@@ -184,7 +184,7 @@ async fn one_address_cannot_take_all_connections() {
         let mut insert_remote_token = [0; HANDSHAKE_RESPONSE_BYTES];
         stream.read_exact(&mut insert_remote_token).await.unwrap();
         match HandshakeResponse::decode(insert_remote_token) {
-            Ok(HandshakeResponse::Yes) => streams.push(stream),
+            Ok(HandshakeResponse::Accepted) => streams.push(stream),
             Ok(HandshakeResponse::Full) => refused += 1,
             other => panic!("unexpected response to the greeting {other:?}"),
         }
