@@ -22,6 +22,15 @@ impl Program {
         Self { path, is_oracle: false }
     }
 
+    /// Returns the real Consul for a test that is ignored by default, because it is pointless without it.
+    ///
+    /// # Panics
+    /// Panics unless `CONCORD_ORACLE` is the path of a file.
+    #[must_use]
+    pub fn required_oracle() -> Self {
+        Self::oracle().expect("set CONCORD_ORACLE to the path of Consul 1.8.7")
+    }
+
     /// Returns the real Consul in `CONCORD_ORACLE`. Prints a message and returns `None` if the variable is not set.
     ///
     /// # Panics

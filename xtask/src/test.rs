@@ -137,5 +137,5 @@ fn process_tests(log: &Log, program: &str) -> Result<()> {
     log.run(&mut tools::build_agent())?;
     let mut command = tools::test_programs(&[program]);
     command.env("CONCORD_ORACLE", tools::oracle()?);
-    log.run(command.args(["--", "--show-output", "--test-threads", PROCESS_TESTS_AT_ONCE]))
+    log.run(command.args(["--", "--include-ignored", "--show-output", "--test-threads", PROCESS_TESTS_AT_ONCE]))
 }

@@ -69,15 +69,15 @@ fn without_generated_values(value: &Value) -> Value {
     }
 }
 
-#[test]
-fn every_spelling_of_a_body_stores_the_same() {
-    let agent = server_with_acls();
-    agent.wait_until_registered("n1");
+/// Method, path and body of a write, and the path that reads the object, with `$` for its ID.
+type Case = (&'static str, &'static str, Value, &'static str);
+
+fn cases(agent: &Agent) -> Vec<Case> {
     let proxy = json!({"DestinationServiceName": "db", "Upstreams": [{"DestinationName": "a", "LocalBindPort": 1}]});
     let service = json!({"Service": "web", "Tags": ["a"], "Port": 80, "EnableTagOverride": true, "Meta": {"a_b": "1"}});
     let check = json!({"CheckID": "c", "Name": "c", "Definition": {"TCP": "a:1", "Interval": "5s"}});
-    let session = create(&agent, "/v1/session/create", &json!({}));
-    let cases = [
+    let session = create(agent, "/v1/session/create", &json!({}));
+    vec![
         ("PUT", "catalog/register", json!({"Node": "x", "Address": "1", "Service": service}), "catalog/node/x"),
         ("PUT", "catalog/register", json!({"Node": "y", "Address": "1", "Checks": [check]}), "health/node/y"),
         (
@@ -95,18 +95,72 @@ fn every_spelling_of_a_body_stores_the_same() {
             "query/$",
         ),
         ("PUT", "acl/token", json!({"Local": true, "ServiceIdentities": [{"ServiceName": "w"}]}), "acl/token/$"),
-    ];
-    for (method, path, body, read) in cases {
-        let stored = |body: &Value| {
-            let response = agent.request_with_retry(method, &format!("/v1/{path}"), body.to_string().as_bytes());
-            assert_eq!(response.status, 200, "{body}: {}", response.text());
-            let created: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-            let id = created["ID"].as_str().or(created["AccessorID"].as_str()).unwrap_or_default();
-            without_generated_values(&agent.get_json(&format!("/v1/{}", read.replace('$', id))))
-        };
-        let expected = stored(&body);
-        for body in SPELLINGS.map(|spelling| respell(&body, spelling)) {
-            assert_eq!(stored(&body), expected, "{body}");
+        (
+            "PUT",
+            "config",
+            json!({"Kind": "service-resolver", "Name": "r", "Subsets": {"v": {"OnlyPassing": true}}, "ConnectTimeout": "3s"}),
+            "config/service-resolver/r",
+        ),
+    ]
+}
+
+/// Writes a body, and returns the stored object or the error.
+fn stored(agent: &Agent, (method, path, _, read): &Case, body: &Value) -> Result<Value, String> {
+    let response = agent.request(method, &format!("/v1/{path}"), body.to_string().as_bytes())?;
+    if response.status != 200 {
+        return Err(response.text());
+    }
+    let created: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    let id = created["AccessorID"].as_str().or(created["ID"].as_str()).unwrap_or_default();
+    Ok(without_generated_values(&agent.get_json(&format!("/v1/{}", read.replace('$', id)))))
+}
+
+/// Returns whether our object has all values of Consul 1.8.7. Newer versions have more fields and another hash.
+fn includes(ours: &Value, theirs: &Value) -> bool {
+    match theirs {
+        Value::Object(fields) => fields
+            .iter()
+            .all(|(name, it)| ["ContentHash", "Session"].contains(&name.as_str()) || includes(&ours[name], it)),
+        Value::Array(items) => items.iter().enumerate().all(|(at, item)| includes(&ours[at], item)),
+        value => ours == value || !model::protection::is_set(value),
+    }
+}
+
+#[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
+fn every_spelling_that_consul_understands_stores_what_consul_stores() {
+    let acl = format!(
+        r#"-hcl=primary_datacenter = "dc1" acl {{ enabled = true tokens {{ master = "{ROOT}" default = "{ROOT}" }} }}"#
+    );
+    let (ours, theirs) = (server_with_acls(), Agent::server(&Program::required_oracle(), &["-node=n1", &acl]));
+    eventually("the ACLs of Consul", TIMEOUT, || {
+        let response = theirs.request("PUT", "/v1/acl/token", b"{}")?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
+    });
+    [&ours, &theirs].iter().for_each(|agent| agent.wait_until_registered("n1"));
+    let mut compared = 0;
+    for (our_case, their_case) in cases(&ours).iter().zip(&cases(&theirs)) {
+        let expected = stored(&theirs, their_case, &their_case.2).expect("the usual spelling");
+        for spelling in SPELLINGS {
+            if stored(&theirs, their_case, &respell(&their_case.2, spelling)).as_ref() == Ok(&expected) {
+                let found = stored(&ours, our_case, &respell(&our_case.2, spelling));
+                assert!(found.as_ref().is_ok_and(|found| includes(found, &expected)), "{found:?}\n{expected}");
+                compared += 1;
+            }
+        }
+    }
+    println!("Consul understands {compared} spellings, and Concord stores the same for each");
+    assert!(compared >= 16);
+}
+
+#[test]
+fn every_spelling_of_a_body_stores_the_same() {
+    let agent = server_with_acls();
+    agent.wait_until_registered("n1");
+    for case @ (_, _, body, _) in &cases(&agent) {
+        let expected = stored(&agent, case, body).expect("the usual spelling");
+        for body in SPELLINGS.map(|spelling| respell(body, spelling)) {
+            assert_eq!(stored(&agent, case, &body).as_ref(), Ok(&expected), "{body}");
         }
     }
     let refused = agent.request("PUT", "/v1/acl/token", br#"{"ServiceIdentities":[{"Datacentres":["a"]}]}"#).unwrap();

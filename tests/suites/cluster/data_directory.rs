@@ -175,8 +175,9 @@ fn a_clone_stops_and_its_original_stays() {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn a_server_does_not_join_the_servers_of_consul() {
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let theirs = Agent::server(&oracle, &["-node=theirs"]);
     let ours = Agent::server(&Program::ours(), &["-node=ours"]);
     for (from, to) in [(&ours, &theirs), (&theirs, &ours)] {

@@ -232,8 +232,9 @@ fn answers(program: &Program) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn errors_and_failovers_are_those_of_consul() {
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let (theirs, ours) = (answers(&oracle), answers(&Program::ours()));
     let different: Vec<_> = theirs.iter().zip(&ours).filter(|(theirs, ours)| theirs != ours).collect();
     assert!(different.is_empty(), "theirs and ours: {different:#?}");
@@ -274,8 +275,9 @@ fn a_token_counts_in_its_own_datacenter_alone() {
 
 /// Servers of Consul 1.8.7 and Concord join the same WAN pool and must observe each other's joins and departures.
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn the_wan_pool_is_shared_with_consul() {
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let ours = Agent::server(&Program::ours(), &["-datacenter=dc1", "-node=ours"]);
     let join = format!("-retry-join-wan={}", ours.address());
     let theirs = Agent::server(&oracle, &["-datacenter=dc2", "-node=theirs", &join]);

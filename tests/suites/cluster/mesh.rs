@@ -326,8 +326,9 @@ fn printed(program: &Program, agent: &Agent, words: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn mesh_commands_have_the_same_output_as_consul() {
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let ours = Program::ours();
     let dir = tempfile::tempdir().expect("a folder");
     for (name, content) in FILES {

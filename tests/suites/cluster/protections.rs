@@ -31,6 +31,49 @@ fn entry(kind: &str, name: &str, mut fields: Value) -> Value {
 }
 
 #[test]
+fn intentions_keep_the_protocol_and_the_providers_that_they_need() {
+    let (agent, _dir) = guarded();
+    token(&agent, "any", "");
+    let delete = |path: &str| call(&agent, "DELETE", &format!("/v1/config/{path}"), MASTER, &Value::Null);
+    let permissions = json!([{"Action": "allow", "JWT": {"Providers": [{"Name": "login"}]}}]);
+    let intentions =
+        entry("service-intentions", "db", json!({"Sources": [{"Name": "web", "Permissions": permissions}]}));
+    put(&agent, "/v1/config", &entry("service-defaults", "db", json!({"Protocol": "http"})));
+    assert_refused(&agent, "/v1/config", &intentions, "Provider Name: login");
+    let exact = "/v1/connect/intentions/exact?source=web&destination=db";
+    assert_refused(&agent, exact, &json!({"Permissions": permissions}), "Provider Name: login");
+    put(&agent, "/v1/config", &entry("jwt-provider", "login", json!({"JSONWebKeySet": {"Local": {"JWKS": "e30="}}})));
+    put(&agent, "/v1/config", &intentions);
+    assert_refused(&agent, "/v1/config", &entry("service-defaults", "db", json!({"Protocol": "tcp"})), "L7 intentions");
+    assert!(delete("service-defaults/db").text().contains("L7 intentions"));
+    assert!(delete("jwt-provider/LOGIN").text().contains("referenced by an intention"));
+    for path in ["service-intentions/db", "jwt-provider/login", "service-defaults/db"] {
+        assert_eq!(delete(path).status, 200, "{path}");
+    }
+}
+
+#[test]
+fn clients_cannot_register_what_only_peerings_import() {
+    let (agent, _dir) = guarded();
+    token(&agent, "any", "");
+    let service = json!({"Service": "db", "PeerName": "east", "Connect": {"PeerMeta": {"SNI": ["east"], "SpiffeID": [], "Protocol": ""}}});
+    let check = json!({"Node": "x", "CheckID": "c", "Name": "c", "PeerName": "east"});
+    let operations = json!([
+        {"Node": {"Verb": "set", "Node": {"Node": "x", "Address": "1", "PeerName": "east"}}},
+        {"Service": {"Verb": "set", "Node": "x", "Service": {"ID": "two", "Service": "db", "PeerName": "east"}}},
+        {"Check": {"Verb": "set", "Check": check}},
+    ]);
+    for (path, body) in [
+        ("/v1/catalog/register", json!({"Node": "x", "Address": "1", "Service": service, "Check": check})),
+        ("/v1/txn", operations),
+    ] {
+        put(&agent, path, &body);
+        let stored = call(&agent, "GET", "/v1/health/service/db", MASTER, &Value::Null).text();
+        assert!(stored.contains("db") && !stored.contains("east"), "{stored}");
+    }
+}
+
+#[test]
 fn intentions_that_are_not_enforced_are_refused() {
     let (agent, _dir) = guarded();
     token(&agent, "any", "");

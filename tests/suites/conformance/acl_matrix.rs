@@ -319,8 +319,9 @@ fn is_deliberate(path: &str, token: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn every_route_answers_every_token_as_the_real_consul_does() {
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let (ours, our_tokens) = start(&Program::ours());
     let (theirs, their_tokens) = start(&oracle);
     let mut differences = Vec::new();

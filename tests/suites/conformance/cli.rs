@@ -217,15 +217,17 @@ const LINES: &str = "
 
 /// Tests both programs with an agent of each.
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn commands_have_the_same_output_as_consul() {
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let different = compare(&oracle, &oracle);
     assert!(different.is_empty(), "against Consul's agent these commands say something else:\n{different}");
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn commands_have_the_same_output_with_concord() {
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let different = compare(&oracle, &Program::ours());
     assert!(different.is_empty(), "against our agent these commands say something else:\n{different}");
 }

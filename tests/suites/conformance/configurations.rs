@@ -207,8 +207,9 @@ fn concord_loads_each_file_like_consul() {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn consul_loads_each_file_as_recorded() {
-    let Some(program) = Program::oracle() else { return };
+    let program = Program::required_oracle();
     for file in files("data/configurations") {
         let rendered = Configured::start(&program, &file).debug_config();
         let golden = format!("{}.self.json", file.display());

@@ -399,8 +399,9 @@ fn ours_answers_as_recorded() {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn the_real_consul_answers_the_same() {
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let (same, different) = answers(&oracle);
     check("answers.txt", &same);
     check("different-consul.txt", &different);

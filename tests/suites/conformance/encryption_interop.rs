@@ -63,8 +63,9 @@ fn rotate(server: &Agent, client: &mut Agent) {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn consul_rotates_the_keys_of_concord() {
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let encrypt = format!("-encrypt={OLD}");
     let theirs = Agent::server(&oracle, &["-node=theirs", &encrypt]);
     let join = format!("-retry-join={}", theirs.address());
@@ -73,8 +74,9 @@ fn consul_rotates_the_keys_of_concord() {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn concord_rotates_the_keys_of_consul() {
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let encrypt = format!("-encrypt={OLD}");
     let ours = Agent::server(&Program::ours(), &["-node=ours", &encrypt]);
     let join = format!("-retry-join={}", ours.address());
@@ -83,8 +85,9 @@ fn concord_rotates_the_keys_of_consul() {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn agents_without_the_key_are_refused_and_encryption_can_be_enabled_at_runtime() {
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let theirs = Agent::server(&oracle, &["-node=theirs", &format!("-encrypt={OLD}")]);
     let join = format!("-retry-join={}", theirs.address());
     let wrong = Agent::start(&Program::ours(), &["-node=wrong", &format!("-encrypt={NEW}"), &join]);

@@ -8,8 +8,9 @@ use tests::{Agent, Program, eventually};
 const TIMEOUT: Duration = Duration::from_secs(40);
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn events_cross_between_our_agent_and_consul() {
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let theirs = Agent::server(&oracle, &["-node=theirs"]);
     let ours = Agent::start(&Program::ours(), &["-node=ours", &format!("-retry-join={}", theirs.address())]);
     eventually("both are members", TIMEOUT, || {

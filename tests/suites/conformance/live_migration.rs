@@ -236,8 +236,9 @@ fn serve_web(agent: &Agent, target: &TcpListener) -> String {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn a_cluster_under_load_moves_with_its_locks_and_can_move_back() {
-    let Some(consul) = Program::oracle() else { return };
+    let consul = Program::required_oracle();
     let mut datacenter = Datacenter::start(consul, 3);
     let mut clients = [datacenter.client("c1"), datacenter.client("c2")];
     let target = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -348,8 +349,9 @@ fn move_back(ours: &Agent, consul: &Program, ca: &TestCa) {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn faults_and_mistakes_in_each_phase_lose_nothing() {
-    let Some(consul) = Program::oracle() else { return };
+    let consul = Program::required_oracle();
     let mut datacenter = Datacenter::start(consul, 3);
     let mut client = datacenter.client("c1");
     let session = create_session(&client, "");
@@ -412,8 +414,9 @@ fn faults_and_mistakes_in_each_phase_lose_nothing() {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn nothing_is_copied_with_a_wrong_token_to_open_servers_or_over_other_data() {
-    let Some(consul) = Program::oracle() else { return };
+    let consul = Program::required_oracle();
     let datacenter = Datacenter::start(consul, 1);
     let expect = |agent: &Agent, path: &str, text: &str| {
         eventually(text, TIMEOUT, || {
@@ -444,8 +447,9 @@ fn nothing_is_copied_with_a_wrong_token_to_open_servers_or_over_other_data() {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn more_watchers_than_consul_accepts_connections_do_not_block_writes() {
-    let Some(consul) = Program::oracle() else { return };
+    let consul = Program::required_oracle();
     let datacenter = Datacenter::start(consul, 1);
     datacenter.old.servers[0].put("/v1/kv/watched", "old");
     let new = datacenter.new_servers(1, MANAGEMENT);

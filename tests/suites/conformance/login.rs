@@ -361,8 +361,9 @@ fn comparable(text: &str) -> Value {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn methods_and_rules_are_refused_in_the_same_words() {
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let (ours, theirs) = (start(&Program::ours()), start(&oracle));
     let mut differences = Vec::new();
     for (method, path, body) in requests() {

@@ -103,8 +103,9 @@ fn kinds(agent: &Agent) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn all_metrics_of_consul_exist_or_are_listed_as_missing() {
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let text = std::fs::read_to_string("data/metrics/missing.txt").unwrap();
     let exceptions: Vec<(&str, &str)> = text
         .lines()

@@ -344,8 +344,9 @@ fn signs_with_the_key_that_came_along(ours: &Agent) {
 }
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn a_server_answers_as_the_consul_whose_snapshot_it_was_given() {
-    let Some(oracle) = Program::oracle() else { return };
+    let oracle = Program::required_oracle();
     let theirs = Agent::server(&oracle, &["-node=old1", SETTINGS]);
     eventually("the server to be in its catalog, and its authority", TIMEOUT, || {
         let (node, roots) = (

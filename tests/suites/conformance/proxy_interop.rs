@@ -8,8 +8,9 @@ use tests::{Agent, Program, eventually};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
 fn proxies_of_both_programs_understand_each_other() {
-    let Some(theirs) = Program::oracle() else { return };
+    let theirs = Program::required_oracle();
     let ours = Program::ours();
     let agent = Agent::server(&ours, &["-node=n1"]);
     let address = agent.address();

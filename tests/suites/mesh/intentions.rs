@@ -92,6 +92,30 @@ fn unusual_headers_do_not_get_around_a_rule() {
 }
 
 #[test]
+fn spellings_of_a_host_do_not_get_around_a_rule() {
+    let mesh = Mesh::start();
+    let on_host = |path: &str, name: &str, way: &str, value: &str| json!({"PathExact": path, "Header": [{"Name": name, way: value}]});
+    let mut all_but_admin = on_host("/inverted", "host", "Exact", "admin.example");
+    all_but_admin["Header"][0]["Invert"] = true.into();
+    let permissions = [
+        deny(&on_host("/exact", "Host", "Exact", "admin.example")),
+        deny(&on_host("/suffix", ":authority", "Suffix", "min.example")),
+        deny(&on_host("/regex", "HOST", "Regex", r"^adm.n\.example$")),
+        json!({"Action": "allow", "HTTP": all_but_admin}),
+        deny(&json!({"PathExact": "/inverted"})),
+        deny(&json!({"PathExact": "/ready"})),
+    ];
+    set_sources(&mesh, &[web_may(&permissions)]);
+    mesh.until("/ready", "403");
+    for path in ["/exact", "/suffix", "/regex", "/inverted"] {
+        for host in ["admin.example", "ADMIN.Example", "admin.example.", "admin.example:80", "admin.example.:8080"] {
+            assert_eq!(status(&mesh, path, &[("Host", host)]), 403, "{path} {host}");
+        }
+        assert_eq!(status(&mesh, path, &[("Host", "admin.example.org")]), 200, "{path}");
+    }
+}
+
+#[test]
 fn a_list_of_denials_allows_nothing_if_the_default_denies() {
     let mesh = Mesh::start_with(&[r#"-hcl=default_intention_policy = "deny""#]);
     let public = json!({"Action": "allow", "HTTP": {"PathPrefix": "/"}});

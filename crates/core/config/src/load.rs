@@ -8,7 +8,7 @@ use crate::config::Config;
 use crate::host::Host;
 use crate::layer::{Entry, Format, Layer, Source};
 use crate::problem::{Origin, Problems};
-use crate::schema::{DEV_OVERLAY, Kind, Setting, replace_old_flags, setting, setting_of_flag, settings};
+use crate::schema::{DEV_OVERLAY, Kind, Setting, setting, setting_of_flag, settings};
 use crate::validate::validate;
 
 /// Flags, files and fragments, in the given order.
@@ -76,7 +76,8 @@ pub fn load(inputs: &Inputs, host: &Host) -> Result<Loaded, Problems> {
         // Ignored settings only cause a warning if the user set them.
         merged.add(Layer { without_effect: Vec::new(), ..Layer::of_source(&source) });
     }
-    let flags: Vec<Layer> = replace_old_flags(&inputs.flags)
+    let flags: Vec<Layer> = inputs
+        .flags
         .iter()
         .filter_map(|(flag, text)| setting_of_flag(flag).map(|setting| Layer::of_flag(setting, text)))
         .collect();

@@ -1,6 +1,6 @@
 //! `consul agent`: its command line, turned into a configuration. Starting the agent is not done here.
 
-use config::schema::{Kind, OLD_FLAGS, Setting, settings};
+use config::schema::{Kind, Setting, settings};
 use config::{Format, Inputs, Loaded, Source};
 
 use super::command::{Command, Run, Shared, flag_list};
@@ -40,9 +40,7 @@ const OWN_FLAGS: &[Flag] = &[
 #[must_use]
 pub fn flags() -> Vec<Flag> {
     let of_setting = |setting: &&'static Setting| !setting.flag.is_empty();
-    let old = OLD_FLAGS.iter().map(|old| Flag::new(old.flag, ValueKind::Text("value"), old.doc));
-    let mut flags: Vec<Flag> =
-        settings().filter(of_setting).map(flag_of).chain(OWN_FLAGS.iter().copied()).chain(old).collect();
+    let mut flags: Vec<Flag> = settings().filter(of_setting).map(flag_of).chain(OWN_FLAGS.iter().copied()).collect();
     flags.sort_by_key(|flag| flag.name);
     flags
 }
@@ -134,10 +132,6 @@ mod tests {
         assert_eq!(config.retry_join, ["a", "b"]);
         assert_eq!(config.http_addrs(), ["0.0.0.0:8500".parse().unwrap()]);
         assert!(parse(&words("-dev -bind 127.0.0.1")).unwrap().config.dev_mode);
-        let old = "-dev -bind 127.0.0.1 -dc east -retry-join-ec2-tag-key env -retry-join-ec2-tag-value=demo";
-        let config = parse(&words(old)).unwrap().config;
-        assert_eq!(config.datacenter, "east");
-        assert_eq!(config.retry_join, ["provider=aws tag_key=\"env\" tag_value=\"demo\""]);
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 mod acl;
 mod agent;
+pub mod aws_role;
 pub mod aws_signature;
 mod catalog;
 mod coordinate;

@@ -336,7 +336,7 @@ fn run(events: &[(Event, usize)]) {
         }
         reconcile_once(&mut world, &mut desired);
     }
-    panic!("no end: {world:#?}\n{memory:#?}");
+    panic!("no end: {world:#?}\n{plan_state:#?}");
 }
 
 proptest! {

@@ -7,7 +7,6 @@
 mod auto_config;
 mod definitions;
 mod ignored;
-mod old_flags;
 mod peering;
 mod renamed;
 mod settings;
@@ -15,8 +14,6 @@ mod tls;
 
 pub(crate) use definitions::field_named;
 pub use definitions::{CHECK, Field, FieldKind, HEADER, SERVICE, WATCH};
-pub(crate) use old_flags::replace_old_flags;
-pub use old_flags::{OLD_FLAGS, OldFlag};
 pub(crate) use renamed::renamed;
 pub use renamed::{RENAMED, Renamed};
 

@@ -128,7 +128,7 @@ fn write_mesh(tables: &Tables, put: &mut impl FnMut(u8, Value) -> io::Result<()>
         put(31, map([("Key", text("intention-format")), ("Value", text("config-entry"))]))?;
     }
     let entries = tables.config_entries.iter();
-    for entry in entries.filter(|entry| !is_old_format || entry.kind != EntryKind::ServiceIntentions) {
+    for entry in entries.filter(|entry| !is_old_format || entry.kind() != EntryKind::ServiceIntentions) {
         put(22, entry_record(entry)?)?;
     }
     Ok(())
@@ -156,17 +156,17 @@ fn with_id(mut intention: Intention) -> Intention {
 
 fn entry_record(entry: &ConfigEntry) -> io::Result<Value> {
     let mut fields = converted(entry)?;
-    if let (EntryKind::ServiceIntentions, Value::Map(fields)) = (entry.kind, &mut fields) {
+    if let (EntryKind::ServiceIntentions, Value::Map(fields)) = (entry.kind(), &mut fields) {
         for (_, sources) in fields.iter_mut().filter(|(name, _)| name == b"Sources") {
             let Value::List(sources) = sources else { continue };
             // Consul would enforce them.
             sources.retain(|source| *source.get("DryRun") != Value::Bool(true));
         }
     }
-    if entry.kind == EntryKind::ProxyDefaults {
+    if entry.kind() == EntryKind::ProxyDefaults {
         fields = encoded(&[fields])?;
     }
-    encoded(&[text(entry.kind.as_str()), map([("Entry", fields)])])
+    encoded(&[text(entry.kind().as_str()), map([("Entry", fields)])])
 }
 
 fn write_ca(ca: &MeshCa, put: &mut impl FnMut(u8, Value) -> io::Result<()>) -> io::Result<()> {

@@ -3,11 +3,9 @@
 
 use std::time::{Duration, Instant};
 
+use client::aws_role::Role;
 use client::aws_signature::Credentials;
-use client::fetch::{self, Credential, Sent, form};
 use tokio::sync::Mutex;
-
-use super::s3::elements;
 
 /// Interval between renewals of a role's credentials, which are valid for an hour or more.
 const REFRESH: Duration = Duration::from_secs(900);
@@ -17,22 +15,8 @@ const REFRESH: Duration = Duration::from_secs(900);
 pub enum Source {
     /// Keys that stay the same.
     Keys(Credentials),
-    /// A role, for the token in a file: IAM Roles for Service Accounts.
-    WebIdentity {
-        /// Name of the role.
-        role: String,
-        /// File with the token.
-        token_file: String,
-        /// Address of Amazon's token service.
-        endpoint: String,
-    },
-    /// A role that an agent on the node gives out: EKS Pod Identity.
-    Container {
-        /// Address of that agent.
-        url: String,
-        /// File with the token for it.
-        token_file: String,
-    },
+    /// A role that the environment names.
+    Role(Role),
 }
 
 impl Default for Source {
@@ -44,13 +28,7 @@ impl Default for Source {
 impl Source {
     /// Returns the role that the environment names, if it names one.
     pub fn role(variable: impl Fn(&str) -> Option<String>, region: &str) -> Option<Self> {
-        if let (Some(role), Some(token_file)) = (variable("AWS_ROLE_ARN"), variable("AWS_WEB_IDENTITY_TOKEN_FILE")) {
-            let endpoint = variable("AWS_ENDPOINT_URL_STS");
-            let endpoint = endpoint.unwrap_or_else(|| format!("https://sts.{region}.amazonaws.com"));
-            return Some(Self::WebIdentity { role, token_file, endpoint });
-        }
-        let url = variable("AWS_CONTAINER_CREDENTIALS_FULL_URI")?;
-        Some(Self::Container { url, token_file: variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")? })
+        Role::of_environment(variable, region).map(Self::Role)
     }
 }
 
@@ -72,55 +50,18 @@ impl Provider {
     /// # Errors
     /// Fails when a token cannot be read, or the role is refused.
     pub async fn get(&self) -> Result<Credentials, String> {
-        if let Source::Keys(keys) = &self.source {
-            return Ok(keys.clone());
-        }
+        let role = match &self.source {
+            Source::Keys(keys) => return Ok(keys.clone()),
+            Source::Role(role) => role,
+        };
         let mut fetched = self.fetched.lock().await;
         if let Some((_, known)) = fetched.as_ref().filter(|(since, _)| since.elapsed() < REFRESH) {
             return Ok(known.clone());
         }
-        let new = fetch_role(&self.source).await?;
+        let new = role.credentials().await?;
         *fetched = Some((Instant::now(), new.clone()));
         Ok(new)
     }
-}
-
-async fn fetch_role(source: &Source) -> Result<Credentials, String> {
-    let read = |path: &str| {
-        let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read the token {path}: {error}"))?;
-        Ok::<_, String>(text.trim().to_owned())
-    };
-    match source {
-        Source::Keys(keys) => Ok(keys.clone()),
-        Source::WebIdentity { role, token_file, endpoint } => {
-            let fields = form(&[
-                ("Action", "AssumeRoleWithWebIdentity"),
-                ("Version", "2011-06-15"),
-                ("RoleArn", role),
-                ("RoleSessionName", "consul-snapshot"),
-                ("WebIdentityToken", &read(token_file)?),
-            ]);
-            let xml = fetch::text(&format!("{endpoint}/"), "", Credential::None, Sent::Form(fields)).await?;
-            let part = |name| elements(&xml, name).next().unwrap_or_default();
-            complete(part("AccessKeyId"), part("SecretAccessKey"), part("SessionToken"), role)
-        }
-        Source::Container { url, token_file } => {
-            let token = read(token_file)?;
-            let value =
-                http::HeaderValue::from_str(&token).map_err(|_| format!("the token {token_file} is unusable"))?;
-            let headers = [(http::header::AUTHORIZATION, value)];
-            let response = fetch::json(url, "", Credential::Headers(&headers), Sent::Nothing).await?;
-            let part = |name: &str| response[name].as_str().unwrap_or_default().to_owned();
-            complete(part("AccessKeyId"), part("SecretAccessKey"), part("Token"), url)
-        }
-    }
-}
-
-fn complete(access_key: String, secret_key: String, session_token: String, from: &str) -> Result<Credentials, String> {
-    if access_key.is_empty() || secret_key.is_empty() {
-        return Err(format!("{from} gave no credentials"));
-    }
-    Ok(Credentials { access_key, secret_key, session_token })
 }
 
 #[cfg(test)]

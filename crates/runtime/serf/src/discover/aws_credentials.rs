@@ -1,15 +1,12 @@
 //! AWS credentials from the standard sources: environment variables, the shared credentials file, a web identity, the
 //! container and the instance role.
 
+use client::aws_role::{Role, of_json};
 use client::aws_signature::Credentials;
-use client::fetch::{Sent, form};
-use model::Json;
+use client::fetch::Sent;
 
-use super::aws::leaves;
-use super::{Cloud, Response, metadata, owned, send};
+use super::{Cloud, Response, metadata};
 
-/// Host of the container credentials if only a relative URL is given.
-const CONTAINER_HOST: &str = "http://169.254.170.2";
 /// Metadata path of the instance roles.
 const ROLES: &str = "meta-data/iam/security-credentials/";
 
@@ -28,14 +25,11 @@ pub(super) async fn credentials(cloud: &Cloud<'_>, region: &str) -> Result<Crede
         let session_token = cloud.variable("AWS_SESSION_TOKEN").unwrap_or_default();
         return Ok(Credentials { access_key, secret_key, session_token });
     }
-    if let Some(found) = of_web_identity(cloud, region).await? {
-        return Ok(found);
-    }
-    if let Some(found) = of_file(cloud) {
-        return Ok(found);
-    }
-    if let Some(found) = of_container(cloud).await? {
-        return Ok(found);
+    // As in Amazon's programs, the file comes after a web identity and before the container.
+    match (Role::of_environment(|name| cloud.variable(name), region), of_file(cloud)) {
+        (None | Some(Role::Container { .. }), Some(found)) => return Ok(found),
+        (Some(role), _) => return role.credentials().await,
+        (None, None) => {}
     }
     let hint = |cause| {
         format!("no credentials: {cause}; set access_key_id and secret_access_key, or assign a role to the instance")
@@ -43,15 +37,6 @@ pub(super) async fn credentials(cloud: &Cloud<'_>, region: &str) -> Result<Crede
     let role = instance_metadata(cloud, ROLES).await.map_err(hint)?.text();
     let role = role.lines().next().unwrap_or_default();
     of_json(&instance_metadata(cloud, &format!("{ROLES}{role}")).await.map_err(hint)?.json()?)
-}
-
-fn of_json(json: &Json) -> Result<Credentials, String> {
-    let get = |name: &str| owned(&json[name]).ok_or_else(|| format!("no credentials: the response has no {name}"));
-    Ok(Credentials {
-        access_key: get("AccessKeyId")?,
-        secret_key: get("SecretAccessKey")?,
-        session_token: owned(&json["Token"]).unwrap_or_default(),
-    })
 }
 
 /// Sends a request to the instance metadata service, with a session token if supported.
@@ -88,44 +73,6 @@ fn of_profile(text: &str, profile: &str) -> Option<Credentials> {
         secret_key: get("aws_secret_access_key")?,
         session_token: get("aws_session_token").unwrap_or_default(),
     })
-}
-
-/// Returns the credentials for the role of a Kubernetes service account.
-async fn of_web_identity(cloud: &Cloud<'_>, region: &str) -> Result<Option<Credentials>, String> {
-    let (Some(file), Some(role)) = (cloud.variable("AWS_WEB_IDENTITY_TOKEN_FILE"), cloud.variable("AWS_ROLE_ARN"))
-    else {
-        return Ok(None);
-    };
-    let token =
-        std::fs::read_to_string(&file).map_err(|error| format!("AWS_WEB_IDENTITY_TOKEN_FILE {file}: {error}"))?;
-    let host = cloud.variable("AWS_ENDPOINT_URL_STS").unwrap_or_else(|| format!("https://sts.{region}.amazonaws.com"));
-    let name = cloud.variable("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "consul".to_owned());
-    let fields = [
-        ("Action", "AssumeRoleWithWebIdentity"),
-        ("Version", "2011-06-15"),
-        ("RoleArn", &*role),
-        ("RoleSessionName", &*name),
-        ("WebIdentityToken", token.trim()),
-    ];
-    let response = send(&format!("{}/", host.trim_end_matches('/')), &[], Sent::Form(form(&fields))).await?;
-    let leaves = leaves(&response.text());
-    let get = |name: &str| {
-        let found = leaves.iter().find(|(path, _)| path.ends_with(&format!("/Credentials/{name}")));
-        found.map(|(_, text)| text.clone()).ok_or_else(|| format!("no credentials: the response has no {name}"))
-    };
-    let (access_key, secret_key) = (get("AccessKeyId")?, get("SecretAccessKey")?);
-    Ok(Some(Credentials { access_key, secret_key, session_token: get("SessionToken")? }))
-}
-
-/// Returns the credentials for the role of an ECS task or EKS pod.
-async fn of_container(cloud: &Cloud<'_>) -> Result<Option<Credentials>, String> {
-    let relative =
-        cloud.variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI").map(|path| format!("{CONTAINER_HOST}{path}"));
-    let Some(url) = relative.or_else(|| cloud.variable("AWS_CONTAINER_CREDENTIALS_FULL_URI")) else { return Ok(None) };
-    let of_file = || std::fs::read_to_string(cloud.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?).ok();
-    let token = cloud.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN").or_else(of_file);
-    let headers: Vec<_> = token.iter().map(|token| ("authorization", token.trim())).collect();
-    of_json(&metadata(&url, &headers, Sent::Nothing).await?.json()?).map(Some)
 }
 
 #[cfg(test)]
