@@ -14,7 +14,7 @@ mod autopilot;
 mod budgets;
 mod cached;
 mod catalog;
-mod catalog_schemas;
+
 pub mod control;
 mod coordinate;
 pub mod decode;
@@ -33,6 +33,7 @@ mod listener;
 mod mesh;
 mod metrics_proxy;
 mod migration;
+mod openapi;
 mod operator;
 pub mod path;
 mod peering;
@@ -52,7 +53,7 @@ mod standalone;
 mod status;
 mod stream;
 mod txn;
-mod txn_schemas;
+mod txn_body;
 mod ui;
 mod wan_addresses;
 

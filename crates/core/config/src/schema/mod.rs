@@ -6,11 +6,7 @@
 
 mod auto_config;
 mod definitions;
-mod entries;
-mod entries_gateways;
-mod entries_policies;
 mod ignored;
-mod old_flags;
 mod peering;
 mod renamed;
 mod settings;
@@ -18,9 +14,6 @@ mod tls;
 
 pub(crate) use definitions::field_named;
 pub use definitions::{CHECK, Field, FieldKind, HEADER, SERVICE, WATCH};
-pub use entries::{EntryField, EntryShape, Show, entry_fields};
-pub(crate) use old_flags::replace_old_flags;
-pub use old_flags::{OLD_FLAGS, OldFlag};
 pub(crate) use renamed::renamed;
 pub use renamed::{RENAMED, Renamed};
 

@@ -63,7 +63,7 @@ impl Draft {
     }
 
     /// Records that the lock of an entry was released.
-    pub(crate) fn let_go(&mut self, entry: &KvEntry) {
+    pub(crate) fn release_lock(&mut self, entry: &KvEntry) {
         if !entry.session.is_empty() {
             self.tables.held_locks.remove(&held_key(&entry.session, &entry.key), &mut self.changes);
         }
@@ -102,7 +102,7 @@ impl Draft {
     /// Sets the status of the checks that follow a session: those of type `session` on its node that refer to it.
     fn refresh_session_checks(&mut self, index: u64, session: &Session, status: Status) {
         let follows = |check: &&Arc<HealthCheck>| {
-            let named = check.definition.get("SessionName").and_then(|name| name.as_str()).unwrap_or_default();
+            let named = check.definition.session_name.as_str();
             check.kind == "session" && !named.is_empty() && named == session.name
         };
         let found: Vec<Arc<HealthCheck>> =
@@ -110,7 +110,7 @@ impl Draft {
         let state = if status == Status::Passing { "in force" } else { "invalid" };
         for check in found {
             let output = format!("Session '{}' is {state}", session.name);
-            let status = status.as_str().to_owned();
+            let status = status.into();
             self.put_check(index, HealthCheck { status, output, ..HealthCheck::clone(&check) });
         }
     }
@@ -119,7 +119,7 @@ impl Draft {
         let Some(entry) = self.tables.kv.get(locked).cloned() else { return };
         match behavior {
             SessionBehavior::Release => {
-                self.let_go(&entry);
+                self.release_lock(&entry);
                 let free = KvEntry { session: SessionId::default(), modify_index: index, ..KvEntry::clone(&entry) };
                 self.put_entry(index, free);
             }

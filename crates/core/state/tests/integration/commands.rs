@@ -36,9 +36,9 @@ fn registration() -> Registration {
         checks: vec![HealthCheck {
             node: "n1".into(),
             check_id: "alive".into(),
-            status: "passing".to_owned(),
+            status: "passing".into(),
             service_id: "web-1".into(),
-            definition: serde_json::json!({"Interval": "10s"}),
+            definition: serde_json::from_value(serde_json::json!({"Interval": "10s"})).unwrap(),
             ..HealthCheck::default()
         }],
         skip_node_update: false,
@@ -154,8 +154,7 @@ fn mesh_ca() -> MeshCa {
 
 fn entry() -> ConfigEntry {
     let fields = serde_json::json!({"Protocol": "http", "MeshGateway": {"Mode": "local"}});
-    let serde_json::Value::Object(fields) = fields else { panic!("not an object") };
-    ConfigEntry { kind: EntryKind::ServiceDefaults, name: "web".to_owned(), fields, create_index: 0, modify_index: 0 }
+    ConfigEntry::from_fields(EntryKind::ServiceDefaults, "web", &fields).unwrap()
 }
 
 fn intention() -> Intention {
@@ -163,7 +162,7 @@ fn intention() -> Intention {
         id: "55555555-2222-3333-4444-555555555555".to_owned(),
         source_name: "web".to_owned(),
         destination_name: "*".to_owned(),
-        action: "deny".to_owned(),
+        action: "deny".into(),
         precedence: 8,
         created_at: "2020-01-02T03:04:05Z".to_owned(),
         ..Intention::default()
@@ -335,6 +334,17 @@ fn commands_have_their_golden_bytes() {
         let bytes = unhex(line.strip_prefix(name).expect("one line for each command").trim());
         assert_eq!(Command::decode(&bytes).expect("golden bytes decode"), command);
     }
+}
+
+#[test]
+fn an_entry_that_was_stored_with_fewer_fields_is_the_same_entry() {
+    let stored = concat!(
+        "011a82a5656e74727985a44b696e64b0736572766963652d64656661756c7473a44e616d65a3776562a64669656c647382a8",
+        "50726f746f636f6ca468747470ab4d6573684761746577617981a44d6f6465a56c6f63616cab437265617465496e64657800",
+        "ab4d6f64696679496e64657800a363617300",
+    );
+    let (_, expected) = samples().into_iter().find(|(name, _)| *name == "put_config_entry").unwrap();
+    assert_eq!(Command::decode(&unhex(stored)).unwrap(), expected);
 }
 
 #[derive(Serialize)]
