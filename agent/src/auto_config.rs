@@ -11,7 +11,7 @@ use backend::ca_client::{self, Signed, WAIT};
 use backend::tokens::{self, Tokens};
 use config::{AutoConfigMethod, AutoConfigSettings, Config};
 use connect_ca::{Identity, IssuedCertificate, new_request};
-use model::{Json, Token};
+use model::{Json, MemberStatus, Token};
 use rand::Rng as _;
 use rand::seq::SliceRandom as _;
 use rpc::auto_config::{AutoConfigRequest, AutoConfigResponse, TrustInfo};
@@ -23,9 +23,11 @@ use rpc::tls::{AgentTls, RuntimeCertificates};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde::{Deserialize, Serialize};
-use serf::join::Resolver;
+use serf::Pool;
+use serf::join::{Resolver, join_once};
+use serf::member_tags::known_servers;
 use server::request::RequestError;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Initial delay between two rounds of requests; doubled after each round.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
@@ -118,10 +120,14 @@ impl AutoConfigClient<'_> {
             bail!("auto_encrypt.tls requires the addresses of servers: set retry_join");
         }
         let resolver = Resolver::new(port);
-        let mut pause = RETRY_FIRST;
+        let (mut pause, mut pool) = (RETRY_FIRST, None::<Pool>);
         loop {
             let mut failures = Vec::new();
-            for entry in &entries {
+            let members = pool.as_ref().map(Pool::members).unwrap_or_default();
+            let known = known_servers(&members, &self.config.datacenter, &[], Instant::now());
+            let known = known.iter().filter(|server| server.status == MemberStatus::Alive);
+            let known: Vec<String> = known.map(|server| server.address.to_string()).collect();
+            for entry in known.iter().chain(&entries) {
                 let mut addresses = match resolver.resolve(entry).await {
                     Ok(addresses) => addresses,
                     Err(error) => {
@@ -131,13 +137,16 @@ impl AutoConfigClient<'_> {
                 };
                 addresses.shuffle(&mut rand::rng());
                 for mut address in addresses {
-                    if is_join {
+                    if is_join && !known.contains(entry) {
                         // The entry can contain the gossip port.
                         address.set_port(port);
                     }
                     match Box::pin(self.request_from(address, by)).await {
                         Ok(issued) => {
                             tracing::info!(target: "agent::introduction", %address, "a server gave a certificate");
+                            if let Some(pool) = pool {
+                                pool.shutdown().await;
+                            }
                             return Ok(issued);
                         }
                         Err(error) => failures.push(format!("{address}: {error}")),
@@ -146,10 +155,27 @@ impl AutoConfigClient<'_> {
             }
             let retry_in_ms = pause.as_millis() as u64;
             tracing::warn!(target: "agent::introduction", error = failures.join("; "), retry_in_ms, "no server gave a certificate, will retry");
+            if is_join && pool.is_none() {
+                pool = self.rejoin().await;
+            }
             let jitter = rand::rng().random_range(0.8..1.2);
             sleep(pause.mul_f64(jitter)).await;
             pause = (pause * 2).min(RETRY_MAX);
         }
+    }
+
+    /// Joins the gossip pool if this node was a member before, to find further servers. During a migration,
+    /// `retry_join` may only name those of Consul.
+    async fn rejoin(&self) -> Option<Pool> {
+        let config = self.config;
+        config.data_dir.as_ref().filter(|dir| dir.join("serf/local.snapshot").exists())?;
+        let id = local::load_node_id(config.data_dir.as_deref(), config.node_id.as_deref()).ok()?;
+        let pool = crate::serf_pools::start_lan(config, &id).await.ok()?;
+        if join_once(&pool, &Resolver::new(config.ports.serf_lan), &config.retry_join).await.0 == 0 {
+            pool.shutdown().await;
+            return None;
+        }
+        Some(pool)
     }
 
     async fn request_from(&self, address: SocketAddr, by: &AutoConfigMethod) -> Result<AutoConfigResult> {

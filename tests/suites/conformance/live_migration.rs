@@ -15,6 +15,7 @@ use tests::{Agent, Cluster, Program, eventually, http};
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MANAGEMENT: &str = "6a1f1f5e-7d0c-4c58-9b1c-0f0e5c1d2a3b";
 const GOSSIP_KEY: &str = "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=";
+const ISSUES_CERTIFICATES: &str = "-hcl=auto_encrypt { allow_tls = true }";
 
 /// Datacenter of Consul, and the settings that its agents share with those of Concord.
 struct Datacenter {
@@ -48,7 +49,7 @@ impl Datacenter {
     fn start(consul: Program, servers: usize) -> Self {
         let ca = TestCa::new("migration");
         ca.issue("agent", &["server.dc1.consul"], 2100);
-        let old = Cluster::start(&consul, servers, &[&settings(&ca)]);
+        let old = Cluster::start(&consul, servers, &[&settings(&ca), ISSUES_CERTIFICATES]);
         wait_for(&old.servers[0], "/v1/connect/ca/roots", |roots| roots["Roots"][0]["Active"] == true);
         Self { consul, ca, old }
     }
@@ -79,7 +80,10 @@ impl Datacenter {
         let settings = settings(&self.ca).replace(&format!("default = \"{MANAGEMENT}\""), "");
         let start = |number| {
             let (name, expect) = (format!("-node=new{number}"), format!("-bootstrap-expect={count}"));
-            Agent::start(&Program::ours(), &["-server", &name, &expect, &self.join(), &self.source(token), &settings])
+            Agent::start(
+                &Program::ours(),
+                &["-server", &name, &expect, &self.join(), &self.source(token), &settings, ISSUES_CERTIFICATES],
+            )
         };
         let new = Cluster { servers: (0..count).map(start).collect() };
         let _ = new.leader();
@@ -318,16 +322,24 @@ fn move_back(ours: &Agent, consul: &Program, ca: &TestCa) {
     let _ = ours.output_of(&["snapshot", "save", &saved]);
     let export = |flags: &[&str]| {
         let mut command = std::process::Command::new(Program::ours().path());
-        command.args(["migrate", "export"]).args(flags).args([&saved, &exported]).output().unwrap()
+        command.args(["migrate", "export", "-to=1.8.7"]).args(flags).args([&saved, &exported]).output().unwrap()
     };
     assert!(String::from_utf8_lossy(&export(&[]).stderr).contains("the TTLs of keys"));
     assert!(export(&["-partial"]).status.success());
+
+    let l7 = json!({"Permissions": [{"Action": "deny", "HTTP": {"PathPrefix": "/admin"}}]}).to_string();
+    ours.put("/v1/connect/intentions/exact?source=b&destination=web", &l7);
+    let state = std::fs::read(&exported).unwrap();
+    std::fs::remove_file(&exported).unwrap();
+    let _ = ours.output_of(&["snapshot", "save", &saved]);
+    assert!(String::from_utf8_lossy(&export(&["-partial"]).stderr).contains("need Consul 1.9"));
+    ours.request("DELETE", "/v1/connect/intentions/exact?source=b&destination=web", b"").unwrap();
 
     // With the name of the lock's node, it does not remove that node after the restore.
     let id = format!("-node-id={}", ours.get_json("/v1/agent/self")["Config"]["NodeID"].as_str().unwrap());
     let theirs = Agent::server(consul, &["-node=c1", &id, &settings(ca)]);
     eventually("the restore", TIMEOUT, || {
-        let response = theirs.request("PUT", "/v1/snapshot", &std::fs::read(&exported).unwrap())?;
+        let response = theirs.request("PUT", "/v1/snapshot", &state)?;
         if response.status == 200 { Ok(()) } else { Err(response.text()) }
     });
     let secret = token["SecretID"].as_str().unwrap();
@@ -368,7 +380,15 @@ fn faults_and_mistakes_in_each_phase_lose_nothing() {
 
     wait_for_status(&client, |status| status["MovedClients"] == json!(["c1"]));
     assert_refused(&client, &["abort"], "these agents depend on the new servers: c1");
+    let sidecar = json!({"SidecarService": {"Proxy": {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 9}]}}});
+    let late = json!({"Name": "late", "Port": 1, "Connect": sidecar, "Check": {"TTL": "10m"}});
+    // The token is newer than the copy.
+    let token = datacenter.old.servers[0].put("/v1/acl/token", r#"{"ServiceIdentities":[{"ServiceName":"late"}]}"#);
+    let token: Value = serde_json::from_str(&token).unwrap();
+    client.put(&format!("/v1/agent/service/register?token={}", token["SecretID"].as_str().unwrap()), &late.to_string());
     replace(&mut client, &datacenter.consul);
+    let count = |path| client.get_json(path).as_object().unwrap().len();
+    assert_eq!((count("/v1/agent/services"), count("/v1/agent/checks")), (2, 3), "{}", client.log());
     assert!(complete(&new.servers[0], &["abort"]).contains("aborted"));
     assert_refused(&new.servers[0], &["switch"], "was aborted");
     client.put("/v1/kv/while-aborted", "");
@@ -389,6 +409,14 @@ fn faults_and_mistakes_in_each_phase_lose_nothing() {
         (false, output) => Err(output),
     });
     client.put(&format!("/v1/session/destroy/{direct}"), "");
+
+    // A stalled server is given up.
+    for number in 0..3 {
+        datacenter.old.servers[number].signal(Signal::SIGSTOP);
+        let index = wait_for_status(&client, |_| true)["SourceIndex"].as_u64().unwrap_or(0);
+        wait_for_status(&client, |status| status["SourceIndex"].as_u64() > Some(index + 3));
+        datacenter.old.servers[number].signal(Signal::SIGCONT);
+    }
 
     // Without Consul, the copy answers stale reads, and no write is acknowledged.
     datacenter.old.servers.iter().for_each(|server| server.signal(Signal::SIGSTOP));
@@ -477,4 +505,35 @@ fn more_watchers_than_consul_accepts_connections_do_not_block_writes() {
         assert_eq!(watcher.join().unwrap().as_deref(), Ok("new"));
     }
     println!("260 watchers were answered after {:?}", started.elapsed());
+}
+
+#[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
+fn a_client_with_auto_encrypt_finds_the_new_servers_and_keeps_its_slow_checks() {
+    let consul = Program::required_oracle();
+    let datacenter = Datacenter::start(consul, 1);
+    let ca = datacenter.ca.path("ca.pem");
+    let own = settings(&datacenter.ca)
+        .replace(&datacenter.ca.config("agent"), &format!("ca_file = {ca:?}\n"))
+        .replace("verify_incoming_rpc = true", "")
+        .replace("ports { https = 8501 }", "");
+    let checks = r#"-hcl=auto_encrypt { tls = true } enable_local_script_checks = true checks = [
+        { id = "slow" name = "slow" args = ["sleep", "3"] interval = "1s" },
+        { id = "ttl" name = "ttl" ttl = "10m" },
+    ]"#;
+    let mut client = Agent::start(&datacenter.consul, &["-node=c1", &datacenter.join(), &own, checks]);
+    let new = datacenter.new_servers(1, MANAGEMENT);
+    complete(&new.servers[0], &["follow"]);
+    let passing = |checks: &Value, count| checks.to_string().matches("passing").count() >= count;
+    wait_for(&client, "/v1/health/node/c1", |checks| passing(checks, 2));
+    client.put("/v1/agent/check/pass/ttl", "");
+    wait_for(&client, "/v1/health/node/c1?stale", |checks| passing(checks, 3));
+    let session = create_session(&client, r#"{"NodeChecks":["serfHealth","slow","ttl"]}"#);
+    let path = format!("/v1/session/info/{session}");
+    wait_for(&new.servers[0], &format!("{path}?stale&token={MANAGEMENT}"), |found| found[0]["ID"] == *session);
+    replace(&mut client, &Program::ours());
+    // Its first synchronization includes this service.
+    client.put("/v1/agent/service/register", r#"{"Name":"after"}"#);
+    wait_for(&client, "/v1/catalog/service/after", |found| found[0]["Node"] == "c1");
+    assert_eq!(client.get_json(&path)[0]["ID"], *session);
 }

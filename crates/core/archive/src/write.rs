@@ -29,9 +29,9 @@ pub fn write(output: impl Write, info: &SnapshotInfo, state: &state::Snapshot) -
 ///
 /// # Errors
 /// If writing to the output fails.
-pub fn write_for_consul(output: impl Write, opened: &Opened) -> io::Result<()> {
+pub fn write_for_consul(output: impl Write, opened: &Opened, version: state::ConsulVersion) -> io::Result<()> {
     let mut bytes = Vec::new();
-    opened.state.write_for_consul(&mut bytes)?;
+    opened.state.write_for_consul(version, &mut bytes)?;
     let Meta { id, term, configuration, configuration_index, .. } = opened.meta.clone();
     let now_ms = id.rsplit('-').next().and_then(|text| text.parse().ok()).unwrap_or_default();
     let info = SnapshotInfo { term, servers: configuration.servers, configuration_index, now_ms };

@@ -39,6 +39,9 @@ pub(crate) fn migration(reader: &mut Reader<'_>, datacenter: &str) -> Option<Mig
     if source.addresses.is_empty() {
         return None;
     }
+    if source.addresses.iter().any(|address| address.contains('@')) {
+        reader.refuse(ADDRESSES, "migration.addresses cannot contain a user or a password: use migration.token");
+    }
     if !reader.flag("server") {
         reader.refuse(ADDRESSES, "migration is a setting of servers; client agents need none");
     }

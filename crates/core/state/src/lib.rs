@@ -44,6 +44,7 @@ pub use command::{
     PutDataId, PutMeshCa, PutPeering,
 };
 pub use consul::EntryReader;
+pub use consul::export::ConsulVersion;
 pub use instance::Instance;
 pub use inventory::{Inventory, InventoryRow, SnapshotError};
 pub use level::{Level, UnsupportedLevel};

@@ -18,6 +18,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 
 use crate::command::decode;
+use crate::consul::export::ConsulVersion;
 use crate::consul::{self, EntryReader};
 use crate::inventory::{Inventory, SnapshotError};
 use crate::level::Level;
@@ -120,7 +121,7 @@ impl Snapshot {
         let draft = if first[0] == MAGIC[0] {
             read_counting(first.chain(input), &mut inventory)?
         } else {
-            consul::read(first.chain(input), &mut inventory, read_entry)?
+            consul::read(io::BufReader::with_capacity(64 * 1024, first.chain(input)), &mut inventory, read_entry)?
         };
         Ok((Self::for_archive(draft.tables), inventory))
     }
@@ -158,15 +159,15 @@ impl Snapshot {
     /// Writes the state in the format of Consul, without the [`Self::losses_in_consul`].
     ///
     /// # Errors
-    /// Returns an error if the writer fails.
-    pub fn write_for_consul(&self, output: &mut impl Write) -> io::Result<()> {
-        consul::export::write(&self.tables, output)
+    /// Returns an error if the writer fails, or if that version would not enforce an intention.
+    pub fn write_for_consul(&self, version: ConsulVersion, output: &mut impl Write) -> io::Result<()> {
+        consul::export::write(&self.tables, version, output)
     }
 
     /// Returns descriptions of the data that the format of Consul cannot hold.
     #[must_use]
-    pub fn losses_in_consul(&self) -> Vec<String> {
-        consul::export::losses(&self.tables)
+    pub fn losses_in_consul(&self, version: ConsulVersion) -> Vec<String> {
+        consul::export::losses(&self.tables, version)
     }
 
     /// Writes each record as a line of JSON with its `Type` and `Data`, including secrets.

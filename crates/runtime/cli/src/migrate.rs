@@ -99,7 +99,10 @@ pub const EXPORT: Command = Command {
     usage: "[options] SNAPSHOT OUTPUT",
     about: "Converts a snapshot of Concord to one that Consul can restore, as the way back after the switch. It does \
             not need an agent.",
-    flags: &[Flag::new("partial", ValueKind::Bool, "Leave out the data that Consul cannot hold, instead of failing.")],
+    flags: &[
+        Flag::new("partial", ValueKind::Bool, "Leave out the data that Consul cannot hold, instead of failing."),
+        Flag::new("to", ValueKind::Text("version"), "Version of the Consul that restores it, such as 1.8.7. Required."),
+    ],
     shared: Shared::None,
     run: Run::Once(export),
 };
@@ -137,7 +140,7 @@ fn failure(error: impl std::fmt::Display) -> Failure {
 /// Sends a request about the migration. The message of a refusal is complete without its HTTP status.
 async fn send(client: &Client, action: MigrationAction<'_>) -> Result<MigrationStatus, Failure> {
     client.migration(action).await.map_err(|error| match error {
-        client::Error::Status { body, .. } => failure(body),
+        client::Error::Status { body, .. } => failure(body.trim_start_matches("rpc error making call: ")),
         other => failure(other),
     })
 }
@@ -167,7 +170,7 @@ fn follow(parsed: &Parsed) -> Outcome {
                 Ok(status) if status.lag_ms.is_some() && status.last_error.is_empty() => return Ok(describe(&status)),
                 Ok(status) if status.last_error.is_empty() => "copying the state of Consul".to_owned(),
                 Ok(status) => status.last_error,
-                Err(client::Error::Status { body, .. }) if body.starts_with("waiting for the first copy") => body,
+                Err(client::Error::Status { body, .. }) if body.contains("waiting for the first copy") => body,
                 Err(client::Error::Status { body, .. }) => return Err(failure(body)),
                 Err(other) => return Err(failure(other)),
             };
@@ -223,15 +226,19 @@ fn export(parsed: &Parsed) -> Outcome {
     let [input, output] = parsed.args.as_slice() else {
         return Err(Failure::usage_error("Expected two arguments: the snapshot and the new file"));
     };
+    let mut numbers = parsed.text("to").unwrap_or_default().split('.').map(|number| number.parse().ok());
+    let Some(version) = numbers.next().flatten().zip(numbers.next().flatten()).filter(|it| *it >= (1, 8)) else {
+        return Err(Failure::usage_error("-to must be the version of Consul, 1.8 or later"));
+    };
     let at = |path: &str, error| failure(format!("{path}: {}", os_error_text(&error)));
     let opened =
         archive::read(BufReader::new(File::open(input).map_err(|error| at(input, error))?)).map_err(failure)?;
-    let losses = opened.state.losses_in_consul();
+    let losses = opened.state.losses_in_consul(version);
     if !losses.is_empty() && !parsed.is_set("partial") {
         return Err(failure(format!("Consul cannot hold {}; use -partial to leave that out", losses.join("; "))));
     }
     let file = File::options().write(true).create_new(true).mode(0o600).open(output).map_err(|it| at(output, it))?;
-    if let Err(error) = archive::write_for_consul(&file, &opened).and_then(|()| file.sync_all()) {
+    if let Err(error) = archive::write_for_consul(&file, &opened, version).and_then(|()| file.sync_all()) {
         // The error of the write is the one to report.
         let _ = std::fs::remove_file(output);
         return Err(at(output, error));

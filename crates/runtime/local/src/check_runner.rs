@@ -3,13 +3,13 @@
 //! All TTL checks share one task, which sleeps until the next TTL expires; every other check has its own task. Results
 //! are passed to [`LocalAgent`], which owns the runner.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use client::tls::TlsSettings;
-use model::{CheckId, Status, Token};
+use model::{CheckId, HealthCheck, Status, Token};
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -35,6 +35,8 @@ pub struct Runner {
     generation: AtomicU64,
     /// Has one receiver for each check of a previous run that has no result yet.
     restored: watch::Sender<()>,
+    /// Checks of a previous run that have not reached a status yet.
+    undecided: Arc<Mutex<BTreeSet<CheckId>>>,
     /// True while the checks of a previous run are started.
     is_restoring: AtomicBool,
 }
@@ -63,6 +65,7 @@ impl Runner {
             flap_half_life,
             generation: AtomicU64::new(0),
             restored: watch::Sender::new(()),
+            undecided: Arc::default(),
             is_restoring: AtomicBool::new(false),
         }
     }
@@ -95,6 +98,14 @@ impl Runner {
         let flap_half_life = self.flap_half_life;
         let may_be_exposed = matches!(action, Action::Http(_) | Action::Grpc(_));
         let mut awaited = self.is_restoring.load(Ordering::Relaxed).then(|| self.restored.subscribe());
+        let mut undecided = awaited.is_some().then(|| Arc::clone(&self.undecided));
+        let mut all = self.undecided.lock().unwrap_or_else(PoisonError::into_inner);
+        if undecided.is_some() {
+            all.insert(id.clone())
+        } else {
+            all.remove(&id)
+        };
+        drop(all);
         // Spread the first runs, so that an agent does not run all its checks at once.
         let delay = match awaited {
             Some(_) => (FIRST_RUN_SPACING * self.restored.receiver_count() as u32).min(timing.interval),
@@ -115,6 +126,9 @@ impl Runner {
                         true => outcome.output,
                         false => format!("Flapping, held at {held} until stable: {}", outcome.output),
                     };
+                    if let Some(undecided) = undecided.take() {
+                        undecided.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
+                    }
                     local.report(&id, generation, &Outcome { status: held, output });
                 }
                 drop(local);
@@ -149,11 +163,23 @@ impl Runner {
         self.is_restoring.store(is_restoring, Ordering::Relaxed);
     }
 
-    /// Waits briefly until the checks of a previous run have a result. They are critical until then, which would take
-    /// their services out of DNS and end their sessions if it reached the catalog.
+    /// Waits briefly until the checks of a previous run have a result, so that the catalog gets their current status.
     pub async fn first_results(&self) {
-        // A check that takes longer stays critical.
+        // A slower check continues with its previous status.
         let _ = tokio::time::timeout(FIRST_RESULTS_WAIT, self.restored.closed()).await;
+    }
+
+    /// Lets the checks of a previous run that have no status yet continue with the one in the catalog.
+    pub fn continue_from(&self, catalog: &[Arc<HealthCheck>]) {
+        let Some(local) = self.local.upgrade() else { return };
+        // The lock keeps a new result from being overwritten.
+        let mut undecided = self.undecided.lock().unwrap_or_else(PoisonError::into_inner);
+        for check in catalog.iter().filter(|check| undecided.contains(&check.check_id)) {
+            if let Ok(status) = check.status.as_str().parse() {
+                local.set_result(&check.check_id, status, &check.output);
+            }
+        }
+        undecided.clear();
     }
 
     /// Returns whether a task of this generation still runs the check.

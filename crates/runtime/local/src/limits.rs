@@ -61,4 +61,4 @@ pub const WEIGHT_MAX: i64 = 65_535;
 pub const FIRST_RUN_SPACING: Duration = Duration::from_millis(5);
 
 /// Longest time for which the first synchronization after a restart waits for the results of checks.
-pub const FIRST_RESULTS_WAIT: Duration = Duration::from_secs(3);
+pub const FIRST_RESULTS_WAIT: Duration = Duration::from_secs(1);

@@ -3,11 +3,14 @@
 //! Definitions in configuration files override stored registrations with the same ID. Stored checks start as critical,
 //! so that no traffic is sent to services of unknown health, except for TTL checks whose last result has not expired.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
-use model::{HealthCheck, ServiceId, Status};
+use crate::Probe;
+use crate::store::StoredCheckState;
+use model::{CheckId, HealthCheck, ServiceId, Status};
 
 use super::agent::{LocalAgent, LocalSettings, ServerCall};
 use super::author::Author;
@@ -58,12 +61,15 @@ impl LocalAgent {
     ) -> Result<Arc<Self>, OpenError> {
         let store = data_dir.map(Store::open).transpose()?;
         let stored = store.as_ref().map(Store::load).transpose()?.unwrap_or_default();
+        let states = stored.states.clone();
         let registry = restore(stored, SystemTime::now(), Instant::now());
         let local = Arc::new_cyclic(|this| Self::new(settings, store, registry, send_request, this.clone()));
         local.runner.set_restoring(data_dir.is_some());
         local.start_restored();
         local.define(services, checks).await?;
         local.runner.set_restoring(false);
+        // The checks of configuration files did not exist before.
+        local.with_registry_mut(|registry| restore_results(registry, &states, SystemTime::now(), Instant::now()));
         Ok(local)
     }
 
@@ -160,10 +166,23 @@ fn restore(stored: StoredRegistrations, wall_clock: SystemTime, now: Instant) ->
             Some(spec) => registry.put_check(BuiltCheck { check, spec }, entry.token, entry.source, now),
             None => registry.put_fixed_check(check, entry.token, now),
         }
-        let valid = stored.states.get(&id).filter(|state| state.is_valid(wall_clock));
-        if let Some((state, status)) = valid.and_then(|state| Some((state, state.status.parse::<Status>().ok()?))) {
-            registry.set_result(&id, status, &state.output, OutputDelay::None, now);
+    }
+    restore_results(&mut registry, &stored.states, wall_clock, now);
+    registry
+}
+
+/// Gives TTL checks their last result, if it is still valid.
+fn restore_results(
+    registry: &mut Registry,
+    states: &BTreeMap<CheckId, StoredCheckState>,
+    wall_clock: SystemTime,
+    now: Instant,
+) {
+    for (id, state) in states.iter().filter(|(_, state)| state.is_valid(wall_clock)) {
+        let spec = registry.checks().get(id).and_then(|entry| entry.spec.as_ref());
+        let has_ttl = spec.is_some_and(|spec| matches!(spec.probe(), Ok(Probe::Ttl(_))));
+        if let Some(status) = state.status.parse::<Status>().ok().filter(|_| has_ttl) {
+            registry.set_result(id, status, &state.output, OutputDelay::None, now);
         }
     }
-    registry
 }

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use md5::{Digest as _, Md5};
-use model::{CheckId, HealthCheck, NodeService, ServiceId, Token, hex};
+use model::{CheckId, HealthCheck, Json, NodeService, ServiceId, Token, hex};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 pub use stored_file::FileError as StoreError;
@@ -24,6 +24,10 @@ use stored_file::{CORRUPT, IfMissing, TEMPORARY, create_private, with_suffix};
 use super::limits::STORED_FILE_BYTES_MAX;
 use super::registry::Source;
 use super::spec::CheckSpec;
+
+/// Fields that Consul 1.8 lacks, and that responses contain even without a value.
+const NEWER_FIELDS: &[&str] =
+    &["AccessLogs", "ExposedPort", "FailuresBeforeWarning", "Mode", "PeerName", "TransparentProxy"];
 
 /// Stored service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -263,7 +267,25 @@ fn file_name(id: &str) -> String {
 }
 
 fn to_json<T: Serialize>(value: &T) -> Vec<u8> {
-    serde_json::to_vec(value).expect("registrations have text keys only, so they always serialize")
+    let mut json = serde_json::to_value(value).expect("registrations have text keys only, so they always serialize");
+    remove_unused(&mut json);
+    json.to_string().into_bytes()
+}
+
+/// Removes the newer fields that have no value. Consul drops a registration with a field that its version lacks, and
+/// must be able to take the directory back.
+fn remove_unused(json: &mut Json) {
+    let Json::Object(fields) = json else {
+        return json.as_array_mut().into_iter().flatten().for_each(remove_unused);
+    };
+    fields.retain(|name, field| {
+        let is_unused =
+            field.is_null() || *field == 0 || *field == "" || field.as_object().is_some_and(|it| it.is_empty());
+        if !["Config", "Header", "Meta"].contains(&name.as_str()) {
+            remove_unused(field);
+        }
+        !(is_unused && NEWER_FIELDS.contains(&name.as_str()))
+    });
 }
 
 #[cfg(test)]

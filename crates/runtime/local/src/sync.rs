@@ -87,6 +87,7 @@ async fn sync_full(local: &LocalAgent, call: &ServerCall) -> Result<(), RequestE
         let action = Action::Write(super::compare::node_registration(&own));
         call(Request { datacenter: String::new(), token: local.agent_token(), action }).await?;
     }
+    local.runner.continue_from(dump.as_ref().map_or(&[], |(_, checks)| checks));
     local.with_registry_mut(|registry| {
         let found = super::compare::compare(registry, &local.node(), &dump);
         tracing::debug!(target: "agent::anti_entropy", node_known = dump.is_some(), ?found, "compared");

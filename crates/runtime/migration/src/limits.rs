@@ -38,3 +38,12 @@ pub const SWITCH_PAUSE_DEFAULT: Duration = Duration::from_secs(5);
 
 /// Maximum of that time. Held requests must not reach the timeout of RPC.
 pub const SWITCH_PAUSE_MAX: Duration = Duration::from_secs(15);
+
+/// Longest time for which a request waits until the copy has its token.
+pub const TOKEN_WAIT: Duration = Duration::from_secs(10);
+
+/// Interval at which the server of Consul that gets the requests is checked.
+pub const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time after which a server that does not respond to that check is given up, with its pending requests.
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(3);

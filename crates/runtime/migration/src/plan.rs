@@ -46,6 +46,10 @@ pub async fn plan(agent: &Client, config: Option<&Config>) -> Result<Plan, Sourc
     if let Some(setting) = Protection::of(config).lacks(&source.protection()) {
         plan.blockers.push(format!("the configuration must have {setting}, like Consul"));
     }
+    if !source.config.server {
+        plan.warnings.push("the gossip key was not checked: only a server of Consul lists its keys".to_owned());
+        return Ok(plan);
+    }
     // Consul returns an error if gossip is not encrypted.
     let pools = agent.keyring(0, true).await.unwrap_or_default();
     let keys: Vec<&String> = pools.iter().filter(|pool| !pool.wan).flat_map(|pool| pool.keys.keys()).collect();
@@ -61,7 +65,10 @@ impl Plan {
         self.summary.push(format!("{} servers and {} client agents are running", servers.len(), clients.len()));
         let failed: Vec<&str> = with(MemberStatus::Failed).map(|member| member.name.as_str()).collect();
         if !failed.is_empty() {
-            self.warnings.push(format!("these agents are down, and must not return as Consul: {}", failed.join(", ")));
+            self.warnings.push(format!(
+                "these agents are down, and must be moved or removed before the switch: {}",
+                failed.join(", ")
+            ));
         }
     }
 

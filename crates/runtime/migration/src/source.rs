@@ -9,7 +9,7 @@ use client::tls::TlsSettings;
 use client::{AddressError, Client, Error, Method, Reply};
 use model::{ANONYMOUS_SECRET, Token};
 use server::request::migration::{Forwarded, is_forwarded};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep};
 
 use crate::facts::{AgentSelf, Protection};
@@ -18,12 +18,20 @@ use crate::limits;
 /// Header of all requests to the source. An agent of Concord does not forward such a request again.
 pub const LOOP_HEADER: &str = "x-concord-migration";
 
+/// Error for a server that was given up during a request.
+#[derive(Debug, thiserror::Error)]
+#[error("the server of Consul has stopped responding")]
+pub struct Stalled;
+
 /// Reason why the state of Consul cannot be copied. No message contains a token.
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
     /// The request failed.
     #[error("cannot read from Consul: {0}")]
     Request(Error),
+    /// The server was given up.
+    #[error(transparent)]
+    Stalled(#[from] Stalled),
     /// The token is missing or too weak.
     #[error("Consul refuses the token ({0}): it must be a management token")]
     Denied(String),
@@ -56,6 +64,9 @@ pub enum ForwardError {
     /// No server of Consul was reached, and nothing was changed.
     #[error("no server of Consul is reachable: {0}")]
     Unreachable(Error),
+    /// The server was given up.
+    #[error("{0}; the outcome of the request is unknown")]
+    Stalled(#[from] Stalled),
     /// The response was lost.
     #[error("Consul did not respond: {0}; the outcome of the request is unknown")]
     Lost(Error),
@@ -67,6 +78,8 @@ pub struct Source {
     servers: Vec<Client>,
     /// Number of failovers, which selects the server.
     failovers: AtomicUsize,
+    /// Notified when the selected server does not respond.
+    stalled: Notify,
     token: Token,
     protection: Protection,
     watches: Semaphore,
@@ -92,6 +105,7 @@ impl Source {
         Ok(Some(Self {
             servers: addresses.iter().map(connect).collect::<Result<_, _>>()?,
             failovers: AtomicUsize::new(0),
+            stalled: Notify::new(),
             token,
             protection: Protection::of(config),
             watches: Semaphore::new(limits::WATCHES_MAX),
@@ -100,8 +114,24 @@ impl Source {
         }))
     }
 
+    /// Checks the selected server regularly, and gives it up if it has stalled. Never returns.
+    pub async fn watch_server(&self) {
+        loop {
+            let number = self.failovers.load(Ordering::Relaxed);
+            let server = self.servers[number % self.servers.len()].clone().with_timeout(limits::PROBE_TIMEOUT);
+            // Any agent answers this by itself, if only with an error.
+            let response = server.send(Method::Get, "/v1/agent/checks", Bytes::new()).await;
+            if matches!(response, Err(Error::TimedOut { .. }))
+                && self.failovers.compare_exchange(number, number + 1, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+            {
+                self.stalled.notify_waiters();
+            }
+            sleep(limits::PROBE_INTERVAL).await;
+        }
+    }
+
     /// Runs `attempt` with one server after the other while it fails and `may_repeat` permits that.
-    async fn with_failover<T, E, F: Future<Output = Result<T, E>>>(
+    async fn with_failover<T, E: From<Stalled>, F: Future<Output = Result<T, E>>>(
         &self,
         attempt: impl Fn(Client) -> F,
         may_repeat: impl Fn(&E) -> bool,
@@ -109,7 +139,11 @@ impl Source {
         let first = self.failovers.load(Ordering::Relaxed);
         let mut number = first;
         loop {
-            let error = match attempt(self.servers[number % self.servers.len()].clone()).await {
+            let result = tokio::select! {
+                result = attempt(self.servers[number % self.servers.len()].clone()) => result,
+                () = self.stalled.notified() => Err(Stalled.into()),
+            };
+            let error = match result {
                 Ok(done) => return Ok(done),
                 Err(error) => error,
             };

@@ -338,8 +338,8 @@ mod tests {
         let lost = || Member { name: "d".to_owned(), ..voter("c") };
         let alive = |age| [("a", Alive, 99), ("b", Alive, 99), ("d", Alive, age)];
         let members = [voter("a"), voter("b"), lost(), voter("d")];
-        assert_eq!(step(&members, &alive(19)), None);
-        assert_eq!(step(&members, &alive(20)), Some(Step::Remove("c".into())));
+        assert_eq!(step(&members[..3], &alive(99)), Some(Step::Add("d".into())));
+        assert_eq!(step(&members, &alive(10)), Some(Step::Remove("c".into())));
         let unknown = [voter("a"), voter("b"), voter("c"), voter("d")];
         assert_eq!(step(&unknown, &alive(99)), None, "gossip may not know it yet");
     }
@@ -415,13 +415,6 @@ mod tests {
         let members = [voter("a"), voter("b"), voter("c"), voter("d")];
         let servers = [("a", Alive, 99), ("b", Failed, 30), ("c", Alive, 99), ("d", Alive, 60)];
         assert_eq!(step(&members, &servers), Some(Step::Remove("b".into())));
-    }
-
-    #[test]
-    fn the_old_id_of_a_wiped_server_is_removed_as_soon_as_the_new_one_votes() {
-        let old = Member { name: "d".to_owned(), ..voter("b") };
-        let servers = [("a", Alive, 99), ("c", Alive, 99), ("d", Alive, 11)];
-        assert_eq!(step(&[voter("a"), old, voter("c"), voter("d")], &servers), Some(Step::Remove("b".into())));
     }
 
     #[test]

@@ -23,7 +23,7 @@ impl Server {
         let Action::Read(options, query) = &request.action else { return None };
         let is_elsewhere = !self.is_for_us(request) || self.replicator.primary.is_some();
         if is_elsewhere
-            || !self.has_data_for(options)
+            || !self.owns_data()
             || options.min_index > 0
             || blocking::is_expensive(options)
             || matches!(query, Query::ExecuteQuery(_))

@@ -450,7 +450,11 @@ impl Server {
                 }
                 match self.read(&request.token, options, query.clone(), Consistency::Stale).await {
                     // The token may be newer than the state of this server, but the leader knows it.
-                    Err(error) if error == acl::not_found() && !self.raft.leadership().is_local() => None,
+                    Err(error)
+                        if error == acl::not_found() && !(self.raft.leadership().is_local() && self.owns_data()) =>
+                    {
+                        None
+                    }
                     response => Some(response),
                 }
             }

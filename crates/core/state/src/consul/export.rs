@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use model::{CaProvider, ConfigEntry, EntryKind, Intention, MeshCa, Node, Timestamp, parse_nanos};
 use serde::Serialize;
 
-use super::value::Value;
+use super::value::{Value, invalid};
 use crate::key::key;
 use crate::source::Table;
 use crate::tables::{BOOTSTRAP, Tables};
@@ -47,19 +47,72 @@ const TIMES: &[&str] = &[
 /// Fields whose content is chosen by users, and is not converted.
 const OPAQUE: &[&str] = &["Add", "Arguments", "Config", "Header", "LegacyMeta", "Meta", "Set"];
 
-/// Returns descriptions of the data that Consul's format cannot hold.
-pub(crate) fn losses(tables: &Tables) -> Vec<String> {
+/// Major and minor version of the Consul that restores an export. A record that it does not know would crash it.
+pub type ConsulVersion = (u32, u32);
+
+/// Returns the first version of Consul that has a kind of config entry.
+fn first_version(kind: EntryKind) -> ConsulVersion {
+    use EntryKind as Kind;
+    match kind {
+        Kind::IngressGateway
+        | Kind::ProxyDefaults
+        | Kind::ServiceDefaults
+        | Kind::ServiceIntentions
+        | Kind::ServiceResolver
+        | Kind::ServiceRouter
+        | Kind::ServiceSplitter
+        | Kind::TerminatingGateway => (1, 8),
+        Kind::Mesh => (1, 10),
+        Kind::ExportedServices => (1, 13),
+        Kind::ApiGateway | Kind::HttpRoute | Kind::InlineCertificate | Kind::TcpRoute => (1, 15),
+        Kind::ControlPlaneRequestLimit | Kind::JwtProvider | Kind::SamenessGroup => (1, 16),
+        Kind::FileSystemCertificate => (1, 19),
+        Kind::RateLimit => (2, 0),
+        Kind::InferenceGateway => (2, 1),
+    }
+}
+
+/// Returns the first version of Consul that enforces an entry of intentions.
+fn first_enforcing_version(entry: &ConfigEntry) -> io::Result<ConsulVersion> {
+    fn needed(value: &Value) -> ConsulVersion {
+        let of_field = |(name, field): &(Vec<u8>, Value)| match &**name {
+            b"Meta" | b"LegacyMeta" => (1, 8),
+            b"Permissions" => needed(field).max((1, 9)),
+            b"Peer" => (1, 13),
+            b"JWT" | b"SamenessGroup" => (1, 16),
+            b"Contains" | b"IgnoreCase" => (1, 20),
+            _ => needed(field),
+        };
+        match value {
+            Value::List(list) => list.iter().map(needed).max(),
+            Value::Map(fields) => fields.iter().map(of_field).max(),
+            _ => None,
+        }
+        .unwrap_or((1, 8))
+    }
+    plain(entry).map(|fields| needed(&fields))
+}
+
+/// Returns descriptions of the data that a version of Consul cannot hold.
+pub(crate) fn losses(tables: &Tables, version: ConsulVersion) -> Vec<String> {
+    let newer = tables.config_entries.iter().filter(|entry| first_version(entry.kind()) > version);
+    let newer = newer.map(|entry| format!("the config entry {} {:?}", entry.kind(), entry.name));
     let counted = [
         (tables.expiries.len(), "the TTLs of keys, which would never expire"),
         (tables.peerings.len(), "peerings, which must be established again"),
         (tables.mesh_ca.iter().filter(|ca| ca.provider() != CaProvider::Consul).count(), "the CA in Vault"),
         (intentions(tables).filter(|it| it.dry_run).count(), "intentions with DryRun"),
     ];
-    counted.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{what} ({count})")).collect()
+    counted
+        .into_iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, what)| format!("{what} ({count})"))
+        .chain(newer)
+        .collect()
 }
 
 /// Writes the content of `state.bin`.
-pub(crate) fn write(tables: &Tables, output: &mut impl Write) -> io::Result<()> {
+pub(crate) fn write(tables: &Tables, version: ConsulVersion, output: &mut impl Write) -> io::Result<()> {
     map([("LastIndex", Value::Uint(tables.index))]).write(output)?;
     let mut put = |kind: u8, record: Value| {
         output.write_all(&[kind])?;
@@ -95,7 +148,7 @@ pub(crate) fn write(tables: &Tables, output: &mut impl Write) -> io::Result<()> 
     if let Some(autopilot) = &tables.autopilot {
         put(9, converted(autopilot)?)?;
     }
-    write_mesh(tables, &mut put)?;
+    write_mesh(tables, version, &mut put)?;
     // No result may have a lower index than before.
     let names = [Table::Nodes, Table::Services, Table::Checks, Table::Kv, Table::Sessions].map(Table::name);
     let bootstrap = tables.indexes.get(&key([BOOTSTRAP])).map(|index| (BOOTSTRAP, *index));
@@ -115,11 +168,23 @@ fn write_acl(tables: &Tables, put: &mut impl FnMut(u8, Value) -> io::Result<()>)
     acl.binding_rules.iter().try_for_each(|rule| put(25, converted(rule)?))
 }
 
-fn write_mesh(tables: &Tables, put: &mut impl FnMut(u8, Value) -> io::Result<()>) -> io::Result<()> {
+fn write_mesh(
+    tables: &Tables,
+    version: ConsulVersion,
+    put: &mut impl FnMut(u8, Value) -> io::Result<()>,
+) -> io::Result<()> {
     for ca in tables.mesh_ca.iter().filter(|ca| ca.provider() == CaProvider::Consul) {
         write_ca(ca, put)?;
     }
-    let is_old_format = tables.intention_entries().map(plain).all(|it| it.is_ok_and(|it| is_simple(&it)));
+    let mut is_old_format = true;
+    for entry in tables.intention_entries() {
+        let needed @ (major, minor) = first_enforcing_version(entry)?;
+        if needed > version {
+            let name = &entry.name;
+            return Err(invalid(format!("the intentions of {name:?} need Consul {major}.{minor}: change them first")));
+        }
+        is_old_format &= needed == (1, 8);
+    }
     if is_old_format {
         for intention in intentions(tables).filter(|it| !it.dry_run) {
             put(12, converted(&with_id(intention))?)?;
@@ -127,7 +192,7 @@ fn write_mesh(tables: &Tables, put: &mut impl FnMut(u8, Value) -> io::Result<()>
     } else {
         put(31, map([("Key", text("intention-format")), ("Value", text("config-entry"))]))?;
     }
-    let entries = tables.config_entries.iter();
+    let entries = tables.config_entries.iter().filter(|entry| first_version(entry.kind()) <= version);
     for entry in entries.filter(|entry| !is_old_format || entry.kind() != EntryKind::ServiceIntentions) {
         put(22, entry_record(entry)?)?;
     }
@@ -136,12 +201,6 @@ fn write_mesh(tables: &Tables, put: &mut impl FnMut(u8, Value) -> io::Result<()>
 
 fn intentions(tables: &Tables) -> impl Iterator<Item = Intention> {
     tables.intention_entries().flat_map(|entry| entry.intentions())
-}
-
-/// Returns whether an entry of intentions only allows and denies local services.
-fn is_simple(entry: &Value) -> bool {
-    let is_simple = |source: &Value| ["Permissions", "Peer", "SamenessGroup"].iter().all(|it| source.get(it).is_nil());
-    entry.get("JWT").is_nil() && matches!(entry.get("Sources"), Value::List(all) if all.iter().all(is_simple))
 }
 
 /// Gives an intention the UUID that the old format requires.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use backend::tokens::now;
 use migration::limits::{PAUSE_FACTOR, PAUSE_MAX, PAUSE_MIN, SWITCH_PAUSE_MAX};
-use model::MigrationPhase;
+use model::{MemberStatus, MigrationPhase};
 use raft::node::ProposeError;
 use serf::member_tags::AgentKind;
 use server::request::{Consistency, RequestError};
@@ -39,6 +39,16 @@ impl Server {
         if self.migrator.source.is_some() && self.migration_phase().is_none() {
             tracing::error!(target: "agent::migration", "{HAS_DATA}");
         }
+        match &self.migrator.source {
+            Some(source) if !self.owns_data() => tokio::select! {
+                () = self.follow() => {}
+                () = source.watch_server() => {}
+            },
+            _ => self.follow().await,
+        }
+    }
+
+    async fn follow(&self) {
         let (sender, mut orders) = mpsc::channel(1);
         *lock(&self.migrator.switches) = Some(sender);
         *lock(&self.migrator.progress) = Progress::default();
@@ -171,6 +181,13 @@ impl Server {
         let clients = self.running(AgentKind::ConsulClient);
         if !clients.is_empty() {
             return Err(failed(format!("these agents still run Consul: {}; move or stop them", clients.join(", "))));
+        }
+        let down = self.agents(AgentKind::ConsulClient, MemberStatus::Failed);
+        if !down.is_empty() {
+            let names = down.join(", ");
+            return Err(failed(format!(
+                "these agents of Consul are down: {names}; move them, or use `consul force-leave`"
+            )));
         }
         let is_on_server = |node: &str| servers.iter().any(|server| server.eq_ignore_ascii_case(node));
         if let Some(session) = view.sessions().find(|session| is_on_server(&session.node)) {

@@ -71,7 +71,7 @@ impl Server {
             let kind = match error {
                 ForwardError::Invalid => ErrorKind::BadRequest,
                 ForwardError::Unreachable(_) => ErrorKind::Failed,
-                ForwardError::Lost(_) => ErrorKind::Unknown,
+                ForwardError::Lost(_) | ForwardError::Stalled(_) => ErrorKind::Unknown,
             };
             ProposeError::Failed(RequestError::new(kind, error.to_string()))
         })?;

@@ -13,9 +13,9 @@ use migration::Source;
 use model::{MemberStatus, MigrationPhase, MigrationStatus, Token, TxnOp};
 use raft::node::ProposeError;
 use serf::member_tags::{self, AgentKind};
-use server::request::migration::{MigrationReply, MigrationRequest};
+use server::request::migration::{Forwarded, MigrationReply, MigrationRequest};
 use server::request::{Action, Cluster, Consistency, ErrorKind, ReadOptions, Request, RequestError, Response, Write};
-use state::{Command, MigrationStep, Outcome};
+use state::{Command, MigrationStep, Outcome, Table};
 use tokio::sync::{Notify, RwLock, mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -95,7 +95,7 @@ impl Server {
     }
 
     /// Returns whether this cluster may change its data.
-    fn owns_data(&self) -> bool {
+    pub(crate) fn owns_data(&self) -> bool {
         matches!(self.migration_phase(), None | Some(MigrationPhase::Switched))
     }
 
@@ -124,9 +124,34 @@ impl Server {
             Action::Cluster(_) => false,
         };
         if !is_affected {
+            if !self.owns_data() {
+                Box::pin(self.wait_for_token(&request.token)).await;
+            }
             return None;
         }
         Some(Box::pin(self.leave_to_source(request)).await.unwrap_or_else(Attempt::from))
+    }
+
+    /// Waits until the copy has a token that is newer than it. Agents would cache its absence.
+    async fn wait_for_token(&self, token: &Token) {
+        let (Err(_), Some(source)) = (self.caller(token), &self.migrator.source) else { return };
+        let path = "/v1/acl/token/self".to_owned();
+        let request = Forwarded { method: "GET".to_owned(), path, ..Forwarded::default() };
+        let arrival = async {
+            if !source.forward(token, &request).await.is_ok_and(|reply| reply.status == 200) {
+                return;
+            }
+            self.migrator.outdated.notify_one();
+            loop {
+                let watches = self.raft.reader().load().watches(state::Source::Tables(&[Table::AclTokens]));
+                if self.caller(token).is_ok() {
+                    return;
+                }
+                watches.fired().await;
+            }
+        };
+        // After the timeout, the token is unknown.
+        let _ = tokio::time::timeout(migration::limits::TOKEN_WAIT, arrival).await;
     }
 
     /// Sends a registration to Consul. For other requests, returns the error that makes the agent forward them.
@@ -216,10 +241,14 @@ impl Server {
 
     /// Returns the sorted names of the running agents of a kind.
     fn running(&self, kind: AgentKind) -> Vec<String> {
+        self.agents(kind, MemberStatus::Alive)
+    }
+
+    fn agents(&self, kind: AgentKind, status: MemberStatus) -> Vec<String> {
         let members = self.lan.get().map(serf::Pool::members).unwrap_or_default();
-        let alive = members.iter().filter(|member| member_tags::status(member.status) == MemberStatus::Alive);
+        let found = members.iter().filter(|member| member_tags::status(member.status) == status);
         let mut names: Vec<String> =
-            alive.filter(|member| member_tags::kind(member) == Some(kind)).map(|it| it.name.to_string()).collect();
+            found.filter(|member| member_tags::kind(member) == Some(kind)).map(|it| it.name.to_string()).collect();
         names.sort();
         names
     }
