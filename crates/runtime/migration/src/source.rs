@@ -20,7 +20,7 @@ pub const LOOP_HEADER: &str = "x-concord-migration";
 
 /// Error for a server that was given up during a request.
 #[derive(Debug, thiserror::Error)]
-#[error("the server of Consul has stopped responding")]
+#[error("a server of Consul has stopped responding, or its leader has changed")]
 pub struct Stalled;
 
 /// Reason why the state of Consul cannot be copied. No message contains a token.
@@ -78,7 +78,7 @@ pub struct Source {
     servers: Vec<Client>,
     /// Number of failovers, which selects the server.
     failovers: AtomicUsize,
-    /// Notified when the selected server does not respond.
+    /// Notified when pending requests should be given up.
     stalled: Notify,
     token: Token,
     protection: Protection,
@@ -114,16 +114,19 @@ impl Source {
         }))
     }
 
-    /// Checks the selected server regularly, and gives it up if it has stalled. Never returns.
+    /// Checks the selected server regularly. Pending requests are given up if it has stalled, or if it has a new leader,
+    /// because they may be waiting for the old one. Never returns.
     pub async fn watch_server(&self) {
+        let mut leader = None;
         loop {
             let number = self.failovers.load(Ordering::Relaxed);
             let server = self.servers[number % self.servers.len()].clone().with_timeout(limits::PROBE_TIMEOUT);
-            // Any agent answers this by itself, if only with an error.
-            let response = server.send(Method::Get, "/v1/agent/checks", Bytes::new()).await;
-            if matches!(response, Err(Error::TimedOut { .. }))
-                && self.failovers.compare_exchange(number, number + 1, Ordering::Relaxed, Ordering::Relaxed).is_ok()
-            {
+            let has_stalled = match server.leader().await {
+                Ok(current) => !current.is_empty() && leader.replace(current.clone()).is_some_and(|old| old != current),
+                Err(Error::TimedOut { .. }) => self.failovers.fetch_max(number + 1, Ordering::Relaxed) == number,
+                Err(_) => false,
+            };
+            if has_stalled {
                 self.stalled.notify_waiters();
             }
             sleep(limits::PROBE_INTERVAL).await;
