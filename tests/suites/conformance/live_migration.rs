@@ -35,6 +35,7 @@ fn settings(ca: &TestCa) -> String {
         ports {{ https = 8501 }}
         connect {{ enabled = true }}
         performance {{ raft_multiplier = 2 }}
+        autopilot {{ cleanup_dead_servers = false }}
         gossip_lan {{ suspicion_mult = 15 }}
         acl {{
           enabled = true
