@@ -32,6 +32,7 @@ fn settings(ca: &TestCa) -> String {
         verify_server_hostname = true
         encrypt = "{GOSSIP_KEY}"
         disable_update_check = true
+        retry_interval = "1s"
         ports {{ https = 8501 }}
         connect {{ enabled = true }}
         performance {{ raft_multiplier = 2 }}
@@ -52,6 +53,10 @@ impl Datacenter {
         ca.issue("agent", &["server.dc1.consul"], 2100);
         let old = Cluster::start(&consul, servers, &[&settings(&ca), ISSUES_CERTIFICATES]);
         wait_for(&old.servers[0], "/v1/connect/ca/roots", |roots| roots["Roots"][0]["Active"] == true);
+        // Each server leaves the legacy mode of ACLs by itself.
+        for server in &old.servers {
+            wait_for(server, "/v1/acl/tokens", Value::is_array);
+        }
         Self { consul, ca, old }
     }
 
