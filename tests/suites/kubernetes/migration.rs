@@ -45,7 +45,8 @@ pub fn from_a_stateful_set(environment: &Environment) -> Result<()> {
     let has = |pod: &str, key: &str, value: &str| {
         wait_for(&format!("the key {key} in {pod}"), READY_MAX, || {
             let found = consul(pod, &["kv", "get", key])?;
-            ensure!(found.trim() == value, "{found:?}");
+            // The program of Debian prints a warning first.
+            ensure!(found.lines().last() == Some(value), "{found:?}");
             Ok(Some(()))
         })
     };
