@@ -15,7 +15,7 @@ use server::request::{Action, Body, Cluster, Query, Response, Write};
 use super::authorize::acls_disabled;
 use super::decode::{self, read_strictly};
 use super::extract::{Call, unexpected};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 /// Kind of ACL object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,7 +115,7 @@ fn suffix(call: &Call<'_>) -> String {
 }
 
 /// `PUT /v1/acl/bootstrap`
-pub async fn bootstrap(call: &mut Call<'_>) -> Answer {
+pub async fn bootstrap(call: &mut Call<'_>) -> HttpResult {
     let secret = match call.take_body().await?.as_ref() {
         [] => Token::default(),
         body => {
@@ -127,7 +127,7 @@ pub async fn bootstrap(call: &mut Call<'_>) -> Answer {
 }
 
 /// `POST /v1/acl/logout`
-pub async fn logout(call: &Call<'_>) -> Answer {
+pub async fn logout(call: &Call<'_>) -> HttpResult {
     if call.token() == Token::default() {
         return Err(Failure::new(StatusCode::UNAUTHORIZED, "Supplied token does not exist"));
     }
@@ -135,19 +135,19 @@ pub async fn logout(call: &Call<'_>) -> Answer {
 }
 
 /// `GET /v1/acl/explain`: the rule that decides about an access.
-pub async fn explain(call: &Call<'_>) -> Answer {
+pub async fn explain(call: &Call<'_>) -> HttpResult {
     let text = |key: &str| call.query.text(key).to_owned();
     let (resource, name, level) = (text("resource"), text("name"), text("access"));
     query(call, AclQuery::Explain { resource, name, level }).await
 }
 
 /// `GET /v1/acl/templated-policies`
-pub async fn templates(call: &Call<'_>) -> Answer {
+pub async fn templates(call: &Call<'_>) -> HttpResult {
     query(call, AclQuery::Templates).await
 }
 
 /// `GET /v1/acl/templated-policy/name/:name`
-pub async fn template(call: &Call<'_>) -> Answer {
+pub async fn template(call: &Call<'_>) -> HttpResult {
     let name = suffix(call);
     let unknown = Failure::bad_request(format!("Invalid templated policy Name: {name}"));
     let response = query(call, AclQuery::Template { name }).await;
@@ -155,7 +155,7 @@ pub async fn template(call: &Call<'_>) -> Answer {
 }
 
 /// `POST /v1/acl/templated-policy/preview/:name`
-pub async fn preview_template(call: &mut Call<'_>) -> Answer {
+pub async fn preview_template(call: &mut Call<'_>) -> HttpResult {
     let variables = match call.take_body().await?.as_ref() {
         [] => None,
         body => Some(read_strictly(body).map_err(|error| {
@@ -168,7 +168,7 @@ pub async fn preview_template(call: &mut Call<'_>) -> Answer {
 }
 
 /// `POST /v1/acl/rules/translate`: converts rules of the legacy ACL system to the current syntax.
-pub async fn translate_rules(call: &mut Call<'_>) -> Answer {
+pub async fn translate_rules(call: &mut Call<'_>) -> HttpResult {
     call.caller().await?.require(acl::Resource::Acl, "", acl::Level::Read)?;
     let body = call.take_body().await?;
     let rules = acl::translate(&String::from_utf8_lossy(&body));
@@ -176,7 +176,7 @@ pub async fn translate_rules(call: &mut Call<'_>) -> Answer {
 }
 
 /// `GET /v1/acl/rules/translate/:accessor`
-pub async fn translate_token(call: &Call<'_>) -> Answer {
+pub async fn translate_token(call: &Call<'_>) -> HttpResult {
     match send_request(call, AclQuery::Translated { accessor: suffix(call) }).await?.1 {
         Json::String(rules) => Ok(Reply::text(StatusCode::OK, rules)),
         other => Reply::json_of(&other),
@@ -184,7 +184,7 @@ pub async fn translate_token(call: &Call<'_>) -> Answer {
 }
 
 /// `GET /v1/acl/token/self`
-pub async fn token_self(call: &Call<'_>) -> Answer {
+pub async fn token_self(call: &Call<'_>) -> HttpResult {
     match query(call, AclQuery::TokenSelf).await {
         Err(failure) if failure.message() == "ACL not found" => Err(missing(AclObject::Token)),
         response => response,
@@ -192,27 +192,27 @@ pub async fn token_self(call: &Call<'_>) -> Answer {
 }
 
 /// `GET /v1/acl/info/:secret` of the legacy ACL system.
-pub async fn legacy_info(call: &Call<'_>) -> Answer {
+pub async fn legacy_info(call: &Call<'_>) -> HttpResult {
     query(call, AclQuery::LegacyInfo { secret: suffix(call) }).await
 }
 
 /// `GET /v1/acl/list` of the legacy ACL system.
-pub async fn legacy_list(call: &Call<'_>) -> Answer {
+pub async fn legacy_list(call: &Call<'_>) -> HttpResult {
     query(call, AclQuery::LegacyList).await
 }
 
 /// `PUT /v1/acl/clone/:secret` of the legacy ACL system.
-pub async fn legacy_clone(call: &Call<'_>) -> Answer {
+pub async fn legacy_clone(call: &Call<'_>) -> HttpResult {
     write(call, AclWrite::LegacyClone { secret: Token::new(suffix(call)) }).await
 }
 
 /// `PUT /v1/acl/destroy/:secret` of the legacy ACL system.
-pub async fn legacy_destroy(call: &Call<'_>) -> Answer {
+pub async fn legacy_destroy(call: &Call<'_>) -> HttpResult {
     write(call, AclWrite::LegacyDestroy { secret: Token::new(suffix(call)) }).await
 }
 
 /// Reads an object by name.
-pub async fn read_by_name(call: &Call<'_>, object: AclObject) -> Answer {
+pub async fn read_by_name(call: &Call<'_>, object: AclObject) -> HttpResult {
     let name = suffix(call);
     let asked = match object {
         AclObject::Role => AclQuery::RoleByName { name },
@@ -222,12 +222,12 @@ pub async fn read_by_name(call: &Call<'_>, object: AclObject) -> Answer {
 }
 
 /// Creates an object.
-pub async fn create(call: &mut Call<'_>, object: AclObject) -> Answer {
+pub async fn create(call: &mut Call<'_>, object: AclObject) -> HttpResult {
     put(call, object, None).await
 }
 
 /// Replaces an object. `PUT /v1/acl/token/:accessor/clone` copies a token.
-pub async fn update(call: &mut Call<'_>, object: AclObject) -> Answer {
+pub async fn update(call: &mut Call<'_>, object: AclObject) -> HttpResult {
     let id = suffix(call);
     if object == AclObject::Token
         && let Some(accessor) = id.strip_suffix("/clone")
@@ -244,19 +244,19 @@ async fn read_login(call: &mut Call<'_>) -> Result<LoginBody, Failure> {
 }
 
 /// `POST /v1/acl/login`
-pub async fn login(call: &mut Call<'_>) -> Answer {
+pub async fn login(call: &mut Call<'_>) -> HttpResult {
     let LoginBody { auth_method, bearer_token, meta, .. } = read_login(call).await?;
     write(call, AclWrite::Login(Login::Bearer { auth_method, bearer: bearer_token, meta })).await
 }
 
 /// `POST /v1/acl/oidc/auth-url`
-pub async fn oidc_url(call: &mut Call<'_>) -> Answer {
+pub async fn oidc_url(call: &mut Call<'_>) -> HttpResult {
     let LoginBody { auth_method, redirect_uri, client_nonce, meta, .. } = read_login(call).await?;
     write(call, AclWrite::Login(Login::OidcUrl { auth_method, redirect_uri, client_nonce, meta })).await
 }
 
 /// `POST /v1/acl/oidc/callback`
-pub async fn oidc_callback(call: &mut Call<'_>) -> Answer {
+pub async fn oidc_callback(call: &mut Call<'_>) -> HttpResult {
     let LoginBody { auth_method, state, code, client_nonce, .. } = read_login(call).await?;
     write(call, AclWrite::Login(Login::OidcCallback { auth_method, state, code, client_nonce })).await
 }
@@ -266,7 +266,7 @@ fn named(object: AclObject, id: &str) -> Result<(), Failure> {
 }
 
 /// `GET /v1/acl/replication`, with times in seconds.
-pub async fn replication(call: &Call<'_>) -> Answer {
+pub async fn replication(call: &Call<'_>) -> HttpResult {
     let found = match call.cluster(Cluster::Replication { is_of_acls: true }).await? {
         Response::Replication(found) => found,
         other => return Err(unexpected(&other)),
@@ -307,7 +307,7 @@ async fn send_request(call: &Call<'_>, query: AclQuery) -> Result<(server::reque
     }
 }
 
-async fn query(call: &Call<'_>, query: AclQuery) -> Answer {
+async fn query(call: &Call<'_>, query: AclQuery) -> HttpResult {
     let options = call.read_options()?;
     match call.read(options, Query::Acl(query)).await? {
         (meta, Body::Json { found: true, json }) => Ok(Reply::json(json).with_read(&meta)),
@@ -317,7 +317,7 @@ async fn query(call: &Call<'_>, query: AclQuery) -> Answer {
 }
 
 /// Returns an object, or an error if it does not exist.
-async fn existing(call: &Call<'_>, object: AclObject, asked: AclQuery) -> Answer {
+async fn existing(call: &Call<'_>, object: AclObject, asked: AclQuery) -> HttpResult {
     query(call, asked).await.map_err(|failure| if failure.message().is_empty() { missing(object) } else { failure })
 }
 
@@ -330,7 +330,7 @@ fn missing(object: AclObject) -> Failure {
 }
 
 /// Performs a write. With `?dry-run`, only returns its effect.
-async fn write(call: &Call<'_>, write: AclWrite) -> Answer {
+async fn write(call: &Call<'_>, write: AclWrite) -> HttpResult {
     let write = if call.query.has("dry-run") { AclWrite::DryRun(Box::new(write)) } else { write };
     match call.send_request(Action::Write(Write::Acl(Box::new(write)))).await? {
         Response::Json(json) => Ok(Reply::json(json)),
@@ -339,7 +339,7 @@ async fn write(call: &Call<'_>, write: AclWrite) -> Answer {
 }
 
 /// Lists the objects of a kind.
-pub async fn list(call: &Call<'_>, object: AclObject) -> Answer {
+pub async fn list(call: &Call<'_>, object: AclObject) -> HttpResult {
     let text = |key: &str| call.query.text(key).to_owned();
     let question = match object {
         AclObject::Token => {
@@ -355,7 +355,7 @@ pub async fn list(call: &Call<'_>, object: AclObject) -> Answer {
 }
 
 /// Returns a token with the contents of its policies and roles, and with the default policy of this agent.
-async fn expanded_token(call: &Call<'_>, accessor: String) -> Answer {
+async fn expanded_token(call: &Call<'_>, accessor: String) -> HttpResult {
     let (meta, mut token) = send_request(call, AclQuery::TokenExpanded { accessor }).await?;
     if token.is_null() {
         return Err(missing(AclObject::Token));
@@ -368,7 +368,7 @@ async fn expanded_token(call: &Call<'_>, accessor: String) -> Answer {
 }
 
 /// Reads an object by ID; auth methods by name.
-pub async fn read(call: &Call<'_>, object: AclObject) -> Answer {
+pub async fn read(call: &Call<'_>, object: AclObject) -> HttpResult {
     let id = suffix(call);
     named(object, &id)?;
     let question = match object {
@@ -383,7 +383,7 @@ pub async fn read(call: &Call<'_>, object: AclObject) -> Answer {
 }
 
 /// Deletes an object.
-pub async fn delete(call: &Call<'_>, object: AclObject) -> Answer {
+pub async fn delete(call: &Call<'_>, object: AclObject) -> HttpResult {
     let id = suffix(call);
     named(object, &id)?;
     let change = match object {
@@ -396,7 +396,7 @@ pub async fn delete(call: &Call<'_>, object: AclObject) -> Answer {
     write(call, change).await
 }
 
-async fn clone(call: &mut Call<'_>, accessor: &str) -> Answer {
+async fn clone(call: &mut Call<'_>, accessor: &str) -> HttpResult {
     let body = call.take_body().await?;
     let description = if body.is_empty() { String::new() } else { read_token(&body, false)?.0.description };
     write(call, AclWrite::CloneToken { accessor: accessor.to_owned(), description }).await
@@ -460,7 +460,7 @@ fn identify(object: AclObject, own: &mut String, in_path: Option<String>) -> Res
     Ok(())
 }
 
-async fn put(call: &mut Call<'_>, object: AclObject, id: Option<String>) -> Answer {
+async fn put(call: &mut Call<'_>, object: AclObject, id: Option<String>) -> HttpResult {
     let body = call.take_body().await?;
     let mut change = match object {
         AclObject::Token => match read_token(&body, id.is_none())? {
@@ -494,13 +494,13 @@ fn decoding_failed(object: AclObject, reason: &str) -> Failure {
 }
 
 /// `PUT /v1/acl/create` of the legacy ACL system.
-pub async fn legacy_create(call: &mut Call<'_>) -> Answer {
+pub async fn legacy_create(call: &mut Call<'_>) -> HttpResult {
     let given = read_strictly(&call.take_body().await?)?;
     legacy_set(call, given).await
 }
 
 /// `PUT /v1/acl/update` of the legacy ACL system.
-pub async fn legacy_update(call: &mut Call<'_>) -> Answer {
+pub async fn legacy_update(call: &mut Call<'_>) -> HttpResult {
     let given: LegacyToken = read_strictly(&call.take_body().await?)?;
     if given.id.secret().is_empty() {
         return Err(Failure::bad_request("ACL ID must be set"));
@@ -508,7 +508,7 @@ pub async fn legacy_update(call: &mut Call<'_>) -> Answer {
     legacy_set(call, given).await
 }
 
-async fn legacy_set(call: &Call<'_>, given: LegacyToken) -> Answer {
+async fn legacy_set(call: &Call<'_>, given: LegacyToken) -> HttpResult {
     let LegacyToken { id: secret, name, kind, rules, .. } = given;
     let is_management = match kind.as_str() {
         "management" => true,
@@ -519,7 +519,7 @@ async fn legacy_set(call: &Call<'_>, given: LegacyToken) -> Answer {
 }
 
 /// `PUT /v1/agent/token/:kind`
-pub async fn set_agent_token(call: &mut Call<'_>) -> Answer {
+pub async fn set_agent_token(call: &mut Call<'_>) -> HttpResult {
     if !call.state.acl_resolver.is_enabled() {
         return Err(acls_disabled());
     }

@@ -9,14 +9,14 @@ use server::request::{Action, Cluster, Consistency, ReadMeta, Response, Write};
 
 use super::decode::read;
 use super::extract::{Call, parse_u64, unexpected};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 async fn is_stale(call: &Call<'_>) -> Result<bool, Failure> {
     Ok(call.consistency()?.0 == Consistency::Stale)
 }
 
 /// Returns the configuration.
-pub async fn config(call: &mut Call<'_>) -> Answer {
+pub async fn config(call: &mut Call<'_>) -> HttpResult {
     let stale = is_stale(call).await?;
     match call.cluster(Cluster::AutopilotConfig { stale }).await? {
         Response::AutopilotConfig(config) => Reply::json_of(&config),
@@ -25,7 +25,7 @@ pub async fn config(call: &mut Call<'_>) -> Answer {
 }
 
 /// Replaces the configuration. With `?cas`, only if it has not changed.
-pub async fn set_config(call: &mut Call<'_>) -> Answer {
+pub async fn set_config(call: &mut Call<'_>) -> HttpResult {
     let body = call.take_body().await?;
     let config: AutopilotConfig = read(&body)
         .map_err(|error| Failure::bad_request(format!("Bad request: Error parsing autopilot config: {error}")))?;
@@ -36,7 +36,7 @@ pub async fn set_config(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the health of the servers, with status 429 if one is unhealthy.
-pub async fn health(call: &mut Call<'_>) -> Answer {
+pub async fn health(call: &mut Call<'_>) -> HttpResult {
     call.consistency()?;
     let health = match call.cluster(Cluster::AutopilotHealth).await? {
         Response::AutopilotHealth(health) => health,
@@ -50,7 +50,7 @@ pub async fn health(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the detailed state of the servers, as in newer versions of Consul.
-pub async fn state(call: &mut Call<'_>) -> Answer {
+pub async fn state(call: &mut Call<'_>) -> HttpResult {
     call.consistency()?;
     match call.cluster(Cluster::AutopilotState).await? {
         Response::AutopilotState(state) => Reply::json_of(&state),
@@ -59,7 +59,7 @@ pub async fn state(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the number of registered objects in one datacenter or, with `?global`, in all of them.
-pub async fn usage(call: &mut Call<'_>) -> Answer {
+pub async fn usage(call: &mut Call<'_>) -> HttpResult {
     let stale = is_stale(call).await?;
     let datacenter = match call.query.text("dc") {
         "" => call.state.datacenter.clone(),

@@ -10,7 +10,7 @@ use server::request::{Consistency, ExecuteQuery, Form, Page, Query, ReadMeta, Re
 use tokio::time::Instant;
 
 use super::extract::Call;
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 const X_CACHE: HeaderName = HeaderName::from_static("x-cache");
 
@@ -46,7 +46,7 @@ impl Control {
 
 impl Call<'_> {
     /// Like [`Call::catalog_read`], but uses the cache if requested.
-    pub async fn cached_read(&self, options: ReadOptions, query: Query) -> Answer {
+    pub async fn cached_read(&self, options: ReadOptions, query: Query) -> HttpResult {
         let is_passed_by = options.page != Page::default() || self.wants_wan_addresses(&query);
         if !self.query.has("cached") || !self.state.use_cache || is_passed_by {
             return self.catalog_read(options, query).await;
@@ -55,7 +55,7 @@ impl Call<'_> {
     }
 
     /// Like [`Call::catalog_read`], but always uses the cache.
-    pub async fn always_cached_read(&self, options: ReadOptions, query: Query) -> Answer {
+    pub async fn always_cached_read(&self, options: ReadOptions, query: Query) -> HttpResult {
         let control = self.cache_control()?;
         let query = self.of_peer(query);
         let key = Key {
@@ -122,7 +122,7 @@ impl Call<'_> {
     }
 }
 
-fn reply(held: &CachedResult, wanted: Consistency, is_hit: bool) -> Answer {
+fn reply(held: &CachedResult, wanted: Consistency, is_hit: bool) -> HttpResult {
     let CachedBody::Json(json) = &held.body else {
         return Err(Failure::internal("kept rows in place of JSON"));
     };

@@ -5,11 +5,11 @@ use serde::Serialize;
 use server::request::{Answer as Rows, Body, Cluster, Form, MeshQuery, Query, Response, Write};
 
 use super::extract::{Call, unexpected};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 use super::wan_addresses::translated;
 
 /// Registers a node with an optional service and checks.
-pub async fn register(call: &mut Call<'_>) -> Answer {
+pub async fn register(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let mut registration: Registration = call.json().await?;
     registration.service.iter_mut().for_each(NodeService::accept_from_client);
@@ -19,7 +19,7 @@ pub async fn register(call: &mut Call<'_>) -> Answer {
 }
 
 /// Deregisters a check, a service or a node.
-pub async fn deregister(call: &mut Call<'_>) -> Answer {
+pub async fn deregister(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let deregistration: Deregistration = call.json().await?;
     let datacenter = deregistration.datacenter.clone();
@@ -27,7 +27,7 @@ pub async fn deregister(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the names of the known datacenters.
-pub async fn datacenters(call: &mut Call<'_>) -> Answer {
+pub async fn datacenters(call: &mut Call<'_>) -> HttpResult {
     call.consistency()?;
     let action = server::request::Action::Cluster(Cluster::Datacenters);
     match call.send_to("", action).await? {
@@ -37,21 +37,21 @@ pub async fn datacenters(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns all nodes.
-pub async fn nodes(call: &mut Call<'_>) -> Answer {
+pub async fn nodes(call: &mut Call<'_>) -> HttpResult {
     let options = call.read_options()?;
     let (near, meta) = (call.near(), call.node_meta());
     call.catalog_read(options, Query::Nodes { near, meta }).await
 }
 
 /// Returns the names of all services with their tags.
-pub async fn services(call: &mut Call<'_>) -> Answer {
+pub async fn services(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     call.cached_read(options, Query::Services { meta: call.node_meta() }).await
 }
 
 /// Returns the instances of a service.
-pub async fn service(call: &mut Call<'_>) -> Answer {
+pub async fn service(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
@@ -60,7 +60,7 @@ pub async fn service(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the mesh endpoints of a service (proxies or native instances).
-pub async fn connect(call: &mut Call<'_>) -> Answer {
+pub async fn connect(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
@@ -69,7 +69,7 @@ pub async fn connect(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the services associated with a gateway.
-pub async fn gateway_services(call: &mut Call<'_>) -> Answer {
+pub async fn gateway_services(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let gateway = ServiceName::new(call.name("Missing gateway name")?);
@@ -77,7 +77,7 @@ pub async fn gateway_services(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns a node with a map of its service instances.
-pub async fn node(call: &mut Call<'_>) -> Answer {
+pub async fn node(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let node = NodeName::new(call.name("Missing node name")?);
@@ -85,7 +85,7 @@ pub async fn node(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns a node with a list of its service instances.
-pub async fn node_services(call: &mut Call<'_>) -> Answer {
+pub async fn node_services(call: &mut Call<'_>) -> HttpResult {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
     struct List<'a> {

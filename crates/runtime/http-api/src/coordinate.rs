@@ -6,7 +6,7 @@ use serde::Deserialize;
 use server::request::{Body, Cluster, Query, Response, Write};
 
 use super::extract::{Call, unexpected};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 /// Body of `/v1/coordinate/update`.
 #[derive(Default, Deserialize)]
@@ -34,7 +34,7 @@ fn check_enabled(call: &Call<'_>) -> Result<(), Failure> {
 }
 
 /// Returns the coordinates of the servers of all datacenters.
-pub async fn datacenters(call: &mut Call<'_>) -> Answer {
+pub async fn datacenters(call: &mut Call<'_>) -> HttpResult {
     check_enabled(call)?;
     let action = server::request::Action::Cluster(Cluster::DatacenterCoordinates);
     match call.send_to("", action).await? {
@@ -44,21 +44,21 @@ pub async fn datacenters(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the coordinates of all nodes.
-pub async fn nodes(call: &mut Call<'_>) -> Answer {
+pub async fn nodes(call: &mut Call<'_>) -> HttpResult {
     check_enabled(call)?;
     let segment = call.query.get("segment").map(str::to_owned);
     read(call, Query::Coordinates { segment }, false).await
 }
 
 /// Returns the coordinates of a node, or 404 if it has none.
-pub async fn node(call: &mut Call<'_>) -> Answer {
+pub async fn node(call: &mut Call<'_>) -> HttpResult {
     check_enabled(call)?;
     let node = NodeName::new(String::from_utf8_lossy(call.path_suffix));
     let segment = call.query.get("segment").map(str::to_owned);
     read(call, Query::NodeCoordinates { node, segment }, true).await
 }
 
-async fn read(call: &Call<'_>, query: Query, needs_rows: bool) -> Answer {
+async fn read(call: &Call<'_>, query: Query, needs_rows: bool) -> HttpResult {
     let options = call.read_options()?;
     let (meta, body) = call.read(options, query).await.map_err(Failure::with_read_headers)?;
     match body {
@@ -69,7 +69,7 @@ async fn read(call: &Call<'_>, query: Query, needs_rows: bool) -> Answer {
 }
 
 /// Updates the coordinate of a node.
-pub async fn update(call: &mut Call<'_>) -> Answer {
+pub async fn update(call: &mut Call<'_>) -> HttpResult {
     check_enabled(call)?;
     let Update { datacenter, node, segment, coord } = call.json().await?;
     let Some(Position { vec, error, adjustment, height }) = coord else {

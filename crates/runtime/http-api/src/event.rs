@@ -10,7 +10,7 @@ use serf::user_event::{self, Filters, UserEvent};
 use server::request::Cluster;
 
 use super::extract::Call;
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 /// Default duration of blocking queries.
 const WAIT_DEFAULT: Duration = Duration::from_secs(300);
@@ -20,7 +20,7 @@ const WAIT_MAX: Duration = Duration::from_secs(600);
 const EMPTY_INDEX: u64 = 1;
 
 /// `PUT /v1/event/fire/:name`
-pub async fn fire(call: &mut Call<'_>) -> Answer {
+pub async fn fire(call: &mut Call<'_>) -> HttpResult {
     let name = call.name("Missing name")?.into_owned();
     let text = |key: &str| call.query.text(key).to_owned();
     let filters = Filters { node: text("node"), service: text("service"), tag: text("tag") };
@@ -41,7 +41,7 @@ pub async fn fire(call: &mut Call<'_>) -> Answer {
 }
 
 /// `GET /v1/event/list`
-pub async fn list(call: &Call<'_>) -> Answer {
+pub async fn list(call: &Call<'_>) -> HttpResult {
     let (min_index, wait_ms) = call.blocking()?;
     let wait = match Duration::from_millis(wait_ms) {
         Duration::ZERO => WAIT_DEFAULT,

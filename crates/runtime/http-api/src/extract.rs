@@ -25,7 +25,7 @@ use super::decode::{DecodeError, is_default_tenancy};
 use super::limits::{BODY_BYTES_MAX, BODY_PAUSE_MAX};
 use super::migration::Forwarding;
 use super::query::Query;
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 /// Client address, attached to each request of its connection.
 #[derive(Clone, Copy, Debug)]
@@ -250,7 +250,7 @@ impl Call<'_> {
 
     /// Reads the replicated state as JSON, which is returned unchanged, with the headers of catalog and health
     /// endpoints.
-    pub async fn catalog_read(&self, options: ReadOptions, query: Question) -> Answer {
+    pub async fn catalog_read(&self, options: ReadOptions, query: Question) -> HttpResult {
         if self.wants_wan_addresses(&query) {
             return self.read_with_wan_addresses(options, query).await;
         }

@@ -5,11 +5,11 @@ use model::{NodeName, ServiceName};
 use server::request::Query;
 
 use super::extract::{Call, parse_bool};
-use super::reply::{Answer, Failure};
+use super::reply::{Failure, HttpResult};
 use super::stream;
 
 /// Returns the instances of a service with their checks.
-pub async fn service(call: &mut Call<'_>) -> Answer {
+pub async fn service(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
@@ -23,7 +23,7 @@ pub async fn service(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the instances of all services with their checks, optionally filtered with `?filter`.
-pub async fn services(call: &mut Call<'_>) -> Answer {
+pub async fn services(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let query = Query::AllHealth { tags: call.tags(), passing: passing(call)?, meta: call.node_meta() };
@@ -42,7 +42,7 @@ fn passing(call: &Call<'_>) -> Result<bool, Failure> {
 }
 
 /// Returns the mesh endpoints of a service with their checks.
-pub async fn connect(call: &mut Call<'_>) -> Answer {
+pub async fn connect(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
@@ -54,7 +54,7 @@ pub async fn connect(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the ingress gateways of a service with their checks.
-pub async fn ingress(call: &mut Call<'_>) -> Answer {
+pub async fn ingress(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
@@ -66,7 +66,7 @@ pub async fn ingress(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the checks of a node and its services.
-pub async fn node(call: &mut Call<'_>) -> Answer {
+pub async fn node(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let node = NodeName::new(call.name("Missing node name")?);
@@ -74,7 +74,7 @@ pub async fn node(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the checks of all instances of a service.
-pub async fn checks(call: &mut Call<'_>) -> Answer {
+pub async fn checks(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
@@ -83,7 +83,7 @@ pub async fn checks(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the checks with a status.
-pub async fn state(call: &mut Call<'_>) -> Answer {
+pub async fn state(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let state = call.name("Missing check state")?.into_owned();

@@ -8,7 +8,7 @@ use server::request::{Action, Cluster, Response};
 
 use super::decode::read;
 use super::extract::{Call, parse_bool, unexpected};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 #[derive(Deserialize)]
 struct Body {
@@ -17,13 +17,13 @@ struct Body {
 }
 
 /// `GET`: lists the keys of all members.
-pub async fn list(call: &Call<'_>) -> Answer {
+pub async fn list(call: &Call<'_>) -> HttpResult {
     let (relay_factor, local_only) = options(call)?;
     Reply::json_of(&all_pools(call, KeyOperation::List, "", relay_factor, local_only).await?)
 }
 
 /// `POST`, `PUT` and `DELETE`: installs a key, makes it the primary key, or removes it.
-pub async fn change(call: &mut Call<'_>, operation: KeyOperation) -> Answer {
+pub async fn change(call: &mut Call<'_>, operation: KeyOperation) -> HttpResult {
     let (relay_factor, local_only) = options(call)?;
     let body = call.take_body().await?;
     let decoded: Result<Body, _> = read(&body);

@@ -6,14 +6,14 @@ use model::{Blob, Key, SessionId, parse_nanos};
 use server::request::{Action, Answer as Rows, Body, Form, KvChange, KvCopy, KvVerb, Query, Response, Write};
 
 use super::extract::{Call, parse_u64, unexpected};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 use super::stream;
 
 const MISSING_KEY: &str = "Missing key name";
 
 /// `GET`: returns one entry, all entries with a prefix (`?recurse`), their keys (`?keys`), or an unencoded value
 /// (`?raw`).
-pub async fn get(call: &mut Call<'_>) -> Answer {
+pub async fn get(call: &mut Call<'_>) -> HttpResult {
     let mut options = call.read_options()?;
     call.refuse_namespace()?;
     let key = Key::new(call.path_suffix);
@@ -66,7 +66,7 @@ pub async fn get(call: &mut Call<'_>) -> Answer {
 
 /// `PUT`: writes a key, optionally only if it has not changed (`?cas`), or together with acquiring or releasing its
 /// lock (`?acquire`, `?release`).
-pub async fn put(call: &mut Call<'_>) -> Answer {
+pub async fn put(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     if call.query.has("copy-from") || call.query.has("move-from") {
         return copy(call).await;
@@ -104,7 +104,7 @@ pub async fn put(call: &mut Call<'_>) -> Answer {
 }
 
 /// Copies or moves all keys with a prefix (`?copy-from`, `?move-from`) to the prefix in the path, atomically.
-async fn copy(call: &Call<'_>) -> Answer {
+async fn copy(call: &Call<'_>) -> HttpResult {
     let others = ["cas", "acquire", "release", "flags", "ttl"];
     let pairs: Vec<(&str, &str)> =
         others.iter().flat_map(|other| [("copy-from", *other), ("move-from", *other)]).collect();
@@ -117,7 +117,7 @@ async fn copy(call: &Call<'_>) -> Answer {
 }
 
 /// `DELETE`: deletes one key, optionally only if it has not changed (`?cas`), or all keys with a prefix (`?recurse`).
-pub async fn delete(call: &mut Call<'_>) -> Answer {
+pub async fn delete(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let is_recurse = call.query.has("recurse");
     let key = if is_recurse { Key::new(call.path_suffix) } else { key(call)? };
@@ -133,7 +133,7 @@ pub async fn delete(call: &mut Call<'_>) -> Answer {
     change(call, KvChange { verb, key, index, ..KvChange::default() }).await
 }
 
-async fn change(call: &Call<'_>, change: KvChange) -> Answer {
+async fn change(call: &Call<'_>, change: KvChange) -> HttpResult {
     match call.send_request(Action::Write(Write::Kv(change))).await? {
         Response::Written(done) => Ok(Reply::boolean(done)),
         Response::Locked { fencing_token } => Ok(Reply::boolean(true).with_fencing_token(fencing_token)),

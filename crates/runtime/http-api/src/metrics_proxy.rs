@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::extract::Call;
 use super::limits::METRICS_PROXY_TIMEOUT;
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 /// Parameters of this agent, which are not forwarded because they may contain the caller's token.
 const OWN: [&str; 3] = ["token", "dc", "pretty"];
@@ -56,7 +56,7 @@ impl MetricsProxy {
 
 /// Forwards a request of the web UI. Metrics contain the names of services and nodes, so the caller needs read access
 /// to all of them.
-pub async fn handle(call: &mut Call<'_>) -> Answer {
+pub async fn handle(call: &mut Call<'_>) -> HttpResult {
     let Some(metrics_proxy) = &call.state.metrics_proxy else {
         return Err(Failure::new(
             StatusCode::NOT_FOUND,

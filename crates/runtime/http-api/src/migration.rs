@@ -15,7 +15,7 @@ use server::request::migration::{Forwarded, MigrationReply, MigrationRequest, is
 use server::request::{Action, Cluster, Consistency, RequestError, Response};
 
 use super::extract::{Call, unexpected};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 /// Query parameters of Concord that Consul would ignore. The copy answers such reads, and such writes are refused.
 const OWN_PARAMETERS: &[&str] = &[
@@ -127,7 +127,7 @@ async fn send(call: &Call<'_>, request: MigrationRequest) -> Result<MigrationRep
 }
 
 /// Sends a request about the migration, and returns the status after it.
-pub async fn control(call: &mut Call<'_>, request: MigrationRequest) -> Answer {
+pub async fn control(call: &mut Call<'_>, request: MigrationRequest) -> HttpResult {
     match send(call, request).await? {
         MigrationReply::Status(status) => Reply::json_of(&status),
         MigrationReply::Forwarded { .. } | MigrationReply::Switched => {
@@ -137,7 +137,7 @@ pub async fn control(call: &mut Call<'_>, request: MigrationRequest) -> Answer {
 }
 
 /// Makes the switch. `?partial` accepts the loss of data, and `?max-pause` limits the time for which requests are held.
-pub async fn switch(call: &mut Call<'_>) -> Answer {
+pub async fn switch(call: &mut Call<'_>) -> HttpResult {
     let pause = match call.query.text("max-pause") {
         "" => Some(SWITCH_PAUSE_DEFAULT),
         text => parse_duration(text).ok().filter(|pause| !pause.is_zero() && *pause <= SWITCH_PAUSE_MAX),

@@ -5,10 +5,10 @@ use model::ServerId;
 use server::request::{Cluster, Consistency, Response};
 
 use super::extract::{Call, unexpected};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 /// Returns the servers in the Raft configuration.
-pub async fn raft_configuration(call: &mut Call<'_>) -> Answer {
+pub async fn raft_configuration(call: &mut Call<'_>) -> HttpResult {
     let (consistency, _) = call.consistency()?;
     match call.cluster(Cluster::RaftConfiguration { stale: consistency == Consistency::Stale }).await? {
         Response::RaftConfiguration(configuration) => Reply::json_of(&configuration),
@@ -17,7 +17,7 @@ pub async fn raft_configuration(call: &mut Call<'_>) -> Answer {
 }
 
 /// Removes a permanently failed server.
-pub async fn remove_peer(call: &mut Call<'_>) -> Answer {
+pub async fn remove_peer(call: &mut Call<'_>) -> HttpResult {
     if call.query.has("id") && call.query.has("address") {
         return Err(Failure::bad_request("Bad request: Must specify only one of ?id or ?address"));
     }
@@ -37,7 +37,7 @@ pub async fn remove_peer(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the status of the replication from other datacenters.
-pub async fn replication(call: &mut Call<'_>) -> Answer {
+pub async fn replication(call: &mut Call<'_>) -> HttpResult {
     match call.cluster(Cluster::Replication { is_of_acls: false }).await? {
         Response::Replication(found) => Reply::json_of(&found),
         other => Err(unexpected(&other)),
@@ -45,7 +45,7 @@ pub async fn replication(call: &mut Call<'_>) -> Answer {
 }
 
 /// Continues the replication from the rebuilt datacenter in `?source`.
-pub async fn accept_source(call: &mut Call<'_>) -> Answer {
+pub async fn accept_source(call: &mut Call<'_>) -> HttpResult {
     let source = call.query.text("source").to_owned();
     if source.is_empty() {
         return Err(Failure::bad_request("Missing source: name the datacenter with ?source="));
@@ -57,7 +57,7 @@ pub async fn accept_source(call: &mut Call<'_>) -> Answer {
 }
 
 /// Transfers leadership to the server in `?id` or to the best candidate.
-pub async fn transfer_leader(call: &mut Call<'_>) -> Answer {
+pub async fn transfer_leader(call: &mut Call<'_>) -> HttpResult {
     let id = ServerId::new(call.query.text("id"));
     match call.cluster(Cluster::TransferLeader { id }).await? {
         Response::Done => Reply::json_of(&serde_json::json!({"Success": true})),

@@ -8,7 +8,7 @@ use server::peering::{PeeringQuery, PeeringRequest};
 use server::request::{Cluster, Query, Response};
 
 use super::extract::{Call, unexpected};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -20,7 +20,7 @@ struct Body {
 }
 
 /// `POST /v1/peering/token`
-pub async fn generate_token(call: &mut Call<'_>) -> Answer {
+pub async fn generate_token(call: &mut Call<'_>) -> HttpResult {
     let body: Body = call.json().await?;
     let addresses = body.server_external_addresses;
     let request = PeeringRequest::GenerateToken { name: body.peer_name, meta: body.meta, addresses };
@@ -31,7 +31,7 @@ pub async fn generate_token(call: &mut Call<'_>) -> Answer {
 }
 
 /// `POST /v1/peering/establish`
-pub async fn establish(call: &mut Call<'_>) -> Answer {
+pub async fn establish(call: &mut Call<'_>) -> HttpResult {
     let body: Body = call.json().await?;
     if body.peering_token.is_empty() {
         let text = "PeeringToken is required in the payload when establishing a new peering.";
@@ -45,7 +45,7 @@ pub async fn establish(call: &mut Call<'_>) -> Answer {
 }
 
 /// `GET /v1/peering/:name`
-pub async fn read(call: &Call<'_>) -> Answer {
+pub async fn read(call: &Call<'_>) -> HttpResult {
     let name = call.name("Must specify a name to fetch.")?.into_owned();
     let missing = format!("Peering not found for {name:?}");
     let (meta, reply) = call.document(Query::Peering(PeeringQuery::Peering { name })).await?;
@@ -53,13 +53,13 @@ pub async fn read(call: &Call<'_>) -> Answer {
 }
 
 /// `GET /v1/peerings`
-pub async fn list(call: &Call<'_>) -> Answer {
+pub async fn list(call: &Call<'_>) -> HttpResult {
     let (meta, reply) = call.document(Query::Peering(PeeringQuery::Peerings)).await?;
     Ok(reply.unwrap_or_else(|| Reply::json(Bytes::from_static(b"[]"))).with_read(&meta))
 }
 
 /// `DELETE /v1/peering/:name`
-pub async fn delete(call: &Call<'_>) -> Answer {
+pub async fn delete(call: &Call<'_>) -> HttpResult {
     let name = call.name("Must specify a name to delete.")?.into_owned();
     match change(call, PeeringRequest::Delete { name }).await? {
         Response::Done => Ok(Reply::empty(StatusCode::OK)),

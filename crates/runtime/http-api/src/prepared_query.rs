@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::cached::mark_hit;
 use super::extract::{Call, parse_bool};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 use super::wan_addresses::with_wan_addresses;
 
 /// Common fields at the end of query responses.
@@ -31,7 +31,7 @@ struct WithQueryMeta<'a, T> {
 }
 
 impl<'a, T: Serialize> WithQueryMeta<'a, T> {
-    fn reply(response: &'a T, meta: &ReadMeta) -> Answer {
+    fn reply(response: &'a T, meta: &ReadMeta) -> HttpResult {
         let consistency_level = match meta.consistency {
             Consistency::Stale => "stale",
             Consistency::Default => "leader",
@@ -46,13 +46,13 @@ impl<'a, T: Serialize> WithQueryMeta<'a, T> {
 }
 
 /// Returns all queries.
-pub async fn list(call: &mut Call<'_>) -> Answer {
+pub async fn list(call: &mut Call<'_>) -> HttpResult {
     let options = call.read_options()?;
     call.catalog_read(options, Query::PreparedQueries).await
 }
 
 /// Creates a query.
-pub async fn create(call: &mut Call<'_>) -> Answer {
+pub async fn create(call: &mut Call<'_>) -> HttpResult {
     let mut query: PreparedQuery = call.json().await?;
     if !query.id.is_empty() {
         return Err(Failure::internal("ID must be empty when creating a new prepared query"));
@@ -64,7 +64,7 @@ pub async fn create(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns a query, its explanation, or its result.
-pub async fn get(call: &mut Call<'_>) -> Answer {
+pub async fn get(call: &mut Call<'_>) -> HttpResult {
     let tail = String::from_utf8_lossy(call.path_suffix).into_owned();
     if let Some(name) = tail.strip_suffix("/execute") {
         return execute(call, name).await;
@@ -82,7 +82,7 @@ pub async fn get(call: &mut Call<'_>) -> Answer {
 }
 
 /// Replaces a query.
-pub async fn update(call: &mut Call<'_>) -> Answer {
+pub async fn update(call: &mut Call<'_>) -> HttpResult {
     refuse_verbs(call, &Method::PUT)?;
     let body = call.take_body().await?;
     // Without a body, a missing query is reported before any other error.
@@ -92,7 +92,7 @@ pub async fn update(call: &mut Call<'_>) -> Answer {
 }
 
 /// Deletes a query.
-pub async fn delete(call: &mut Call<'_>) -> Answer {
+pub async fn delete(call: &mut Call<'_>) -> HttpResult {
     refuse_verbs(call, &Method::DELETE)?;
     let id = String::from_utf8_lossy(call.path_suffix).into_owned();
     change(call, QueryChange::Delete { id }).await
@@ -106,12 +106,12 @@ fn refuse_verbs(call: &Call<'_>, method: &Method) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn change(call: &Call<'_>, change: QueryChange) -> Answer {
+async fn change(call: &Call<'_>, change: QueryChange) -> HttpResult {
     call.write_in(call.query.text("dc"), Write::PreparedQuery(Box::new(change))).await?;
     Ok(Reply::empty(StatusCode::OK))
 }
 
-async fn explain(call: &Call<'_>, id_or_name: &str) -> Answer {
+async fn explain(call: &Call<'_>, id_or_name: &str) -> HttpResult {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
     struct Explanation<'a> {
@@ -129,7 +129,7 @@ async fn explain(call: &Call<'_>, id_or_name: &str) -> Answer {
     }
 }
 
-async fn execute(call: &Call<'_>, id_or_name: &str) -> Answer {
+async fn execute(call: &Call<'_>, id_or_name: &str) -> HttpResult {
     let mut options = call.read_options_of_all()?;
     options.form = Form::Rows;
     let limit = match call.query.text("limit") {

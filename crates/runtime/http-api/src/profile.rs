@@ -6,7 +6,7 @@ use http::{HeaderValue, StatusCode};
 use telemetry::profile::{self, DURATION_MAX};
 
 use super::extract::{Call, parse_u64};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 /// Default duration of a CPU profile in seconds.
 const CPU_SECONDS: u64 = 30;
@@ -47,7 +47,7 @@ fn seconds(call: &Call<'_>, default: u64) -> Result<Duration, Failure> {
 }
 
 /// `GET /debug/pprof/:name`
-pub async fn handle(call: &Call<'_>) -> Answer {
+pub async fn handle(call: &Call<'_>) -> HttpResult {
     let is_debug = call.state.agent.debug_config["EnableDebug"] == true;
     if !is_debug && !call.state.acl_resolver.is_enabled() {
         let text = "Profiles need enable_debug = true, or ACLs and a token with operator:read";

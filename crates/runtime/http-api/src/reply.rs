@@ -16,7 +16,7 @@ use super::gzip;
 use super::pretty::render_pretty;
 
 /// Result of a handler.
-pub type Answer = Result<Reply, Failure>;
+pub type HttpResult = Result<Reply, Failure>;
 
 const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
@@ -64,7 +64,7 @@ impl Reply {
     }
 
     /// Serializes a value as JSON, with `<`, `>` and `&` escaped as in Consul.
-    pub fn json_of(value: &impl Serialize) -> Answer {
+    pub fn json_of(value: &impl Serialize) -> HttpResult {
         let text = model::to_json(value)
             .map_err(|error| Failure::internal(format!("cannot encode the response as JSON: {error}")))?;
         Ok(Self::json(text.into()))
@@ -268,7 +268,7 @@ pub struct RenderOptions {
 }
 
 /// Converts a result to an HTTP response.
-pub async fn render(response: Answer, render_options: RenderOptions) -> Response {
+pub async fn render(response: HttpResult, render_options: RenderOptions) -> Response {
     match response {
         Ok(reply) => render_reply(reply, render_options).await,
         Err(failure) => render_failure(failure),

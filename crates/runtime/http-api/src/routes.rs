@@ -12,14 +12,14 @@ use server::request::migration::MigrationRequest;
 use super::acl::AclObject::{AuthMethod, BindingRule, Policy, Role, Token};
 use super::authorize::Access;
 use super::extract::Call;
-use super::reply::Answer;
+use super::reply::HttpResult;
 use super::{
     acl, agent, autopilot, catalog, coordinate, event, health, internal, keyring, kv, mesh, metrics_proxy, migration,
     openapi, operator, peering, prepared_query, profile, session, snapshot, status, txn,
 };
 
 /// Handler of a request.
-type Handler = for<'a, 'b> fn(&'a mut Call<'b>) -> BoxFuture<'a, Answer>;
+type Handler = for<'a, 'b> fn(&'a mut Call<'b>) -> BoxFuture<'a, HttpResult>;
 
 /// Path with its endpoints, in the order of the methods in `Allow`.
 pub struct Route {

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::decode::read as read_body;
 use super::extract::{Call, unexpected};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 const MISSING_SESSION: &str = "Missing session";
 
@@ -35,7 +35,7 @@ struct CreateFields {
 }
 
 /// Creates a session. The ID is generated here, so that retrying the request does not create a duplicate.
-pub async fn create(call: &mut Call<'_>) -> Answer {
+pub async fn create(call: &mut Call<'_>) -> HttpResult {
     #[derive(Serialize)]
     struct Created<'a> {
         #[serde(rename = "ID")]
@@ -106,14 +106,14 @@ fn lock_delay(given: &Json) -> Result<i64, lenient::Error> {
 }
 
 /// Destroys a session if it exists.
-pub async fn destroy(call: &mut Call<'_>) -> Answer {
+pub async fn destroy(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let id = SessionId::new(call.name(MISSING_SESSION)?);
     Ok(Reply::boolean(call.write_in(call.query.text("dc"), Write::SessionDestroy(id)).await?))
 }
 
 /// Renews the TTL of a session.
-pub async fn renew(call: &mut Call<'_>) -> Answer {
+pub async fn renew(call: &mut Call<'_>) -> HttpResult {
     call.read_options()?;
     call.refuse_namespace()?;
     let id = SessionId::new(call.name(MISSING_SESSION)?);
@@ -125,25 +125,25 @@ pub async fn renew(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns one session as a list with at most one element. If the leader responds, it includes the remaining TTL.
-pub async fn info(call: &mut Call<'_>) -> Answer {
+pub async fn info(call: &mut Call<'_>) -> HttpResult {
     call.read_options()?;
     let id = SessionId::new(call.name(MISSING_SESSION)?);
     read(call, Query::Session { id }).await
 }
 
 /// Returns all sessions.
-pub async fn list(call: &mut Call<'_>) -> Answer {
+pub async fn list(call: &mut Call<'_>) -> HttpResult {
     read(call, Query::Sessions).await
 }
 
 /// Returns the sessions of a node.
-pub async fn node(call: &mut Call<'_>) -> Answer {
+pub async fn node(call: &mut Call<'_>) -> HttpResult {
     call.read_options()?;
     let node = NodeName::new(call.name("Missing node name")?);
     read(call, Query::NodeSessions { node }).await
 }
 
-async fn read(call: &mut Call<'_>, query: Query) -> Answer {
+async fn read(call: &mut Call<'_>, query: Query) -> HttpResult {
     const TTL: HeaderName = HeaderName::from_static("x-concord-session-ttl");
     call.refuse_namespace()?;
     let options = call.read_options()?;

@@ -10,10 +10,10 @@ use model::ServerId;
 use server::request::{Cluster, ReadMeta, RequestError, Response};
 
 use super::extract::{Call, next_frame, unexpected};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 /// `GET`: saves a snapshot.
-pub async fn save(call: &mut Call<'_>) -> Answer {
+pub async fn save(call: &mut Call<'_>) -> HttpResult {
     // `?consistent` is ignored, as in Consul: without `?stale` every snapshot is consistent.
     let question = Cluster::SaveSnapshot { stale: call.query.has("stale") };
     let (server, transfer, meta) = open(call, question).await?;
@@ -37,7 +37,7 @@ pub async fn save(call: &mut Call<'_>) -> Answer {
 }
 
 /// `PUT`: restores a snapshot.
-pub async fn restore(call: &mut Call<'_>) -> Answer {
+pub async fn restore(call: &mut Call<'_>) -> HttpResult {
     if call.query.has("stale") {
         return Err(Failure::internal("stale not allowed for restore"));
     }

@@ -4,10 +4,10 @@ use http::StatusCode;
 use server::request::{Action, Cluster, Response};
 
 use super::extract::{Call, unexpected};
-use super::reply::{Answer, Reply};
+use super::reply::{HttpResult, Reply};
 
 /// Returns the address of the leader, or an empty string if there is none.
-pub async fn leader(call: &mut Call<'_>) -> Answer {
+pub async fn leader(call: &mut Call<'_>) -> HttpResult {
     call.read_options()?;
     match call.cluster(Cluster::Leader).await? {
         Response::Leader(address) => Reply::json_of(&address),
@@ -16,7 +16,7 @@ pub async fn leader(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the addresses of the voters.
-pub async fn peers(call: &mut Call<'_>) -> Answer {
+pub async fn peers(call: &mut Call<'_>) -> HttpResult {
     call.read_options()?;
     match call.cluster(Cluster::Peers).await? {
         Response::Names(addresses) => Reply::json_of(&addresses),
@@ -25,7 +25,7 @@ pub async fn peers(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns 200 if this agent knows a leader, otherwise 503 with the reason. For readiness probes; not in Consul.
-pub async fn ready(call: &mut Call<'_>) -> Answer {
+pub async fn ready(call: &mut Call<'_>) -> HttpResult {
     let unready = |reason: String| Reply::text(StatusCode::SERVICE_UNAVAILABLE, reason);
     Ok(match call.send_to("", Action::Cluster(Cluster::Leader)).await {
         Ok(Response::Leader(address)) if !address.is_empty() => Reply::text(StatusCode::OK, "ready"),

@@ -23,17 +23,17 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::extract::{Call, parse_u64, unexpected};
 use super::limits::{STREAM_FRAMES_MAX, STREAM_KEEPALIVE, STREAM_ROWS_MAX, STREAM_STALL_MAX};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 /// Streams the changes of the keys with a prefix.
-pub fn keys(call: &Call<'_>, prefix: Key) -> Answer {
+pub fn keys(call: &Call<'_>, prefix: Key) -> HttpResult {
     let stream = Source::new(call)?;
     let resume = resume_index(call)?;
     start(|frames| watch_keys(stream, frames, prefix, resume))
 }
 
 /// Streams the changes in the result of a health query.
-pub fn health(call: &Call<'_>, query: Query) -> Answer {
+pub fn health(call: &Call<'_>, query: Query) -> HttpResult {
     let stream = Source::new(call)?;
     let resume = resume_index(call)?;
     let query = call.of_peer(query);
@@ -49,7 +49,7 @@ fn resume_index(call: &Call<'_>) -> Result<u64, Failure> {
     }
 }
 
-fn start<F, W>(watch: F) -> Answer
+fn start<F, W>(watch: F) -> HttpResult
 where
     F: FnOnce(Frames) -> W,
     W: Future<Output = Result<(), End>> + Send + 'static,

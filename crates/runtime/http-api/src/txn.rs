@@ -10,11 +10,11 @@ use server::request::{
 };
 
 use super::extract::{Call, unexpected};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 use super::txn_body::{CheckOperation, KvOperation, NodeOperation, Operation, ServiceOperation};
 
 /// `PUT`: runs a transaction. A read-only transaction is a read with the requested consistency mode.
-pub async fn put(call: &mut Call<'_>) -> Answer {
+pub async fn put(call: &mut Call<'_>) -> HttpResult {
     let operations = read_operations(call).await?;
     let reads: Option<Vec<TxnRead>> = operations.iter().map(as_read).collect();
     let Some(operations_of_read) = reads else {
@@ -167,7 +167,7 @@ fn decode_base64(text: &str) -> Result<Vec<u8>, Failure> {
     })
 }
 
-fn reply(response: &TxnResponse, read: Option<&ReadMeta>) -> Answer {
+fn reply(response: &TxnResponse, read: Option<&ReadMeta>) -> HttpResult {
     let results = response.errors.is_empty().then(|| response.results.iter().map(result_json).collect::<Vec<_>>());
     let errors = (!response.errors.is_empty()).then_some(&response.errors);
     let mut body = json!({"Results": results, "Errors": errors});

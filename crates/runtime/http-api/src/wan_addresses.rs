@@ -8,7 +8,7 @@ use model::{
 use server::request::{Answer as Rows, Body, Form, Query, ReadOptions};
 
 use super::extract::Call;
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 const CHOICE: AddressChoice = AddressChoice { family: Family::Any, is_wan: true };
 
@@ -75,7 +75,7 @@ impl Call<'_> {
     }
 
     /// Like [`Call::catalog_read`], but with WAN addresses.
-    pub async fn read_with_wan_addresses(&self, options: ReadOptions, query: Query) -> Answer {
+    pub async fn read_with_wan_addresses(&self, options: ReadOptions, query: Query) -> HttpResult {
         let options = ReadOptions { form: Form::Rows, ..options };
         let (meta, body) = self.read(options, query).await.map_err(Failure::with_read_headers)?;
         let Body::Rows(rows) = body else {

@@ -8,7 +8,7 @@ use server::acl::rows::can_read;
 use super::{authorize, registered, tail_text};
 use crate::decode;
 use crate::extract::Call;
-use crate::reply::{Answer, Failure, Reply};
+use crate::reply::{Failure, HttpResult, Reply};
 
 /// Filter expression (`?filter`) for JSON rows.
 pub struct RowFilter {
@@ -36,7 +36,7 @@ pub fn filter_of(call: &Call<'_>, schema: &'static Schema, prefix: &str) -> Resu
 }
 
 /// `GET /v1/agent/checks`
-pub async fn checks(call: &Call<'_>) -> Answer {
+pub async fn checks(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let caller = call.caller().await?;
     let filter = filter_of(call, &filter::CHECK, "")?;
@@ -56,7 +56,7 @@ pub async fn checks(call: &Call<'_>) -> Answer {
 }
 
 /// `PUT /v1/agent/check/register`
-pub async fn register_check(call: &mut Call<'_>) -> Answer {
+pub async fn register_check(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let body = call.take_body().await?;
     let mut body = lenient::Node::parse(&body)?;
@@ -71,7 +71,7 @@ pub async fn register_check(call: &mut Call<'_>) -> Answer {
 }
 
 /// `PUT /v1/agent/check/deregister/:id`
-pub async fn deregister_check(call: &Call<'_>) -> Answer {
+pub async fn deregister_check(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let id = CheckId::from(tail_text(call));
     let author = authorize::of_check(call, &id).await?;
@@ -80,7 +80,7 @@ pub async fn deregister_check(call: &Call<'_>) -> Answer {
 }
 
 /// `PUT /v1/agent/check/{pass,warn,fail}/:id`
-pub async fn set_check(call: &Call<'_>, status: &'static str) -> Answer {
+pub async fn set_check(call: &Call<'_>, status: &'static str) -> HttpResult {
     call.refuse_namespace()?;
     let id = CheckId::from(tail_text(call));
     let author = authorize::of_check(call, &id).await?;
@@ -89,7 +89,7 @@ pub async fn set_check(call: &Call<'_>, status: &'static str) -> Answer {
 }
 
 /// `PUT /v1/agent/check/update/:id`
-pub async fn update_check(call: &mut Call<'_>) -> Answer {
+pub async fn update_check(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let update: CheckUpdate = call.json().await?;
     let id = CheckId::from(tail_text(call));

@@ -16,10 +16,10 @@ use super::checks::filter_of;
 use super::context::{AgentContext, StatGroups};
 use super::{done, tail_text};
 use crate::extract::Call;
-use crate::reply::{Answer, Failure, Reply};
+use crate::reply::{Failure, HttpResult, Reply};
 
 /// `GET /v1/agent/self`
-pub async fn self_view(call: &Call<'_>) -> Answer {
+pub async fn self_view(call: &Call<'_>) -> HttpResult {
     let context = &*call.state.agent;
     let identity = &context.identity;
     Reply::json_of(&json!({
@@ -100,14 +100,14 @@ fn go_architecture() -> &'static str {
 }
 
 /// `GET /v1/agent/version`
-pub async fn version(_: &Call<'_>) -> Answer {
+pub async fn version(_: &Call<'_>) -> HttpResult {
     let context =
         BTreeMap::from([("SHA", ""), ("BuildDate", BUILD_DATE), ("HumanVersion", CONSUL_API_VERSION), ("FIPS", "")]);
     Reply::json_of(&context)
 }
 
 /// `GET /v1/agent/members`
-pub async fn members(call: &Call<'_>) -> Answer {
+pub async fn members(call: &Call<'_>) -> HttpResult {
     if !matches!(call.query.text("segment"), "" | "_all") {
         return Err(Failure::internal("Network segments are not supported in this version of Consul"));
     }
@@ -135,7 +135,7 @@ fn is_wan(call: &Call<'_>) -> bool {
 }
 
 /// `PUT /v1/agent/join/:address`
-pub async fn join(call: &Call<'_>) -> Answer {
+pub async fn join(call: &Call<'_>) -> HttpResult {
     let address = tail_text(call);
     let Some(pool) = pool_of(call) else {
         return Err(Failure::internal("this agent is not in the WAN pool: only servers are, when WAN gossip is on"));
@@ -155,13 +155,13 @@ pub async fn join(call: &Call<'_>) -> Answer {
 }
 
 /// `PUT /v1/agent/leave`
-pub async fn leave(call: &Call<'_>) -> Answer {
+pub async fn leave(call: &Call<'_>) -> HttpResult {
     call.state.agent.control.leave().await;
     done()
 }
 
 /// `PUT /v1/agent/force-leave/:node`
-pub async fn force_leave(call: &Call<'_>) -> Answer {
+pub async fn force_leave(call: &Call<'_>) -> HttpResult {
     let name = tail_text(call);
     let unknown = || Failure::internal(format!("agent: No node found with name '{name}'"));
     let pool = pool_of(call).ok_or_else(unknown)?;
@@ -176,7 +176,7 @@ pub async fn force_leave(call: &Call<'_>) -> Answer {
 }
 
 /// `PUT /v1/agent/reload`
-pub async fn reload(call: &Call<'_>) -> Answer {
+pub async fn reload(call: &Call<'_>) -> HttpResult {
     match call.state.agent.control.reload().await {
         Ok(()) => done(),
         Err(reason) => Err(Failure::new(StatusCode::INTERNAL_SERVER_ERROR, reason)),

@@ -12,12 +12,12 @@ use telemetry::log;
 
 use crate::extract::Call;
 use crate::limits::REAUTHORIZE_INTERVAL;
-use crate::reply::{Answer, Failure, Reply};
+use crate::reply::{Failure, HttpResult, Reply};
 
 const REASON: HeaderName = HeaderName::from_static("x-consul-reason");
 
 /// `GET /v1/agent/metrics`
-pub async fn metrics(call: &Call<'_>) -> Answer {
+pub async fn metrics(call: &Call<'_>) -> HttpResult {
     let registry = telemetry::registry().ok_or_else(no_metrics)?;
     if !call.wants_text("prometheus") {
         return Reply::json_of(&telemetry::json(registry, SystemTime::now()));
@@ -32,7 +32,7 @@ pub async fn metrics(call: &Call<'_>) -> Answer {
 }
 
 /// `GET /v1/agent/metrics/stream`: one JSON object per interval, until the client disconnects.
-pub async fn metrics_stream(call: &Call<'_>) -> Answer {
+pub async fn metrics_stream(call: &Call<'_>) -> HttpResult {
     let registry = telemetry::registry().ok_or_else(no_metrics)?;
     let intervals = stream::unfold((), move |()| async move {
         let into = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
@@ -67,13 +67,13 @@ fn no_metrics() -> Failure {
 }
 
 /// `GET /v1/agent/host`
-pub async fn host(_: &Call<'_>) -> Answer {
+pub async fn host(_: &Call<'_>) -> HttpResult {
     let context = tokio::task::spawn_blocking(crate::host_info::describe).await;
     Reply::json_of(&context.map_err(|error| Failure::internal(format!("cannot read host information: {error}")))?)
 }
 
 /// `GET /v1/agent/monitor`: streams new log lines until the client disconnects.
-pub async fn monitor(call: &Call<'_>) -> Answer {
+pub async fn monitor(call: &Call<'_>) -> HttpResult {
     let level = match call.query.text("loglevel") {
         "" => "INFO",
         level => level,
@@ -90,12 +90,12 @@ pub async fn monitor(call: &Call<'_>) -> Answer {
 }
 
 /// `GET /v1/agent/log-level`
-pub async fn log_level(_: &Call<'_>) -> Answer {
+pub async fn log_level(_: &Call<'_>) -> HttpResult {
     Reply::json_of(&json!({ "Level": log::level().ok_or_else(no_log)? }))
 }
 
 /// `PUT /v1/agent/log-level?level=`: changes the log level until the next reload, which restores the configured one.
-pub async fn set_log_level(call: &Call<'_>) -> Answer {
+pub async fn set_log_level(call: &Call<'_>) -> HttpResult {
     let level = call.query.text("level");
     if level.is_empty() {
         return Err(Failure::bad_request("Missing level: one of trace, debug, info, warn, err"));

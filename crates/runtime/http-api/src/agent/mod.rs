@@ -27,7 +27,7 @@ use local::{LocalError, ServiceSpec};
 
 use super::decode::{read, read_definition};
 use super::extract::{Call, parse_bool};
-use super::reply::{Answer, Failure, Reply};
+use super::reply::{Failure, HttpResult, Reply};
 
 impl From<LocalError> for Failure {
     fn from(error: LocalError) -> Self {
@@ -46,13 +46,13 @@ pub fn read_definitions(body: &[u8]) {
 }
 
 /// Returns the empty response to a successful change.
-fn done() -> Answer {
+fn done() -> HttpResult {
     Ok(Reply::empty(StatusCode::OK))
 }
 
 /// Returns the response to a changed registration, after it was written to the catalog if the servers are reachable, so
 /// that subsequent reads of the catalog include it.
-async fn registered(call: &Call<'_>) -> Answer {
+async fn registered(call: &Call<'_>) -> HttpResult {
     call.state.agent.local.wait_for_sync().await;
     done()
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::views::{HealthView, aggregate, check_of_health, with_hash};
 use super::{authorize, enable_of, registered, tail_text};
 use crate::extract::Call;
-use crate::reply::{Answer, Failure, Reply};
+use crate::reply::{Failure, HttpResult, Reply};
 
 const REASON: HeaderName = HeaderName::from_static("x-consul-reason");
 const CONTENT_HASH: HeaderName = HeaderName::from_static("x-consul-contenthash");
@@ -24,7 +24,7 @@ const WAIT_DEFAULT: Duration = Duration::from_secs(300);
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// `GET /v1/agent/services`
-pub async fn services(call: &Call<'_>) -> Answer {
+pub async fn services(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let caller = call.caller().await?;
     let filter =
@@ -46,7 +46,7 @@ pub async fn services(call: &Call<'_>) -> Answer {
 }
 
 /// `GET /v1/agent/service/:id`. With `?hash` it waits until the service has changed.
-pub async fn service(call: &Call<'_>) -> Answer {
+pub async fn service(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let id = tail_text(call);
     let wanted = call.query.text("hash");
@@ -82,7 +82,7 @@ pub async fn service(call: &Call<'_>) -> Answer {
 }
 
 /// `PUT /v1/agent/service/register`
-pub async fn register_service(call: &mut Call<'_>) -> Answer {
+pub async fn register_service(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let mut spec: ServiceSpec = crate::decode::read_definition(&lenient::Node::parse(&call.take_body().await?)?)?;
     if spec.token == Token::default() {
@@ -95,7 +95,7 @@ pub async fn register_service(call: &mut Call<'_>) -> Answer {
 }
 
 /// `PUT /v1/agent/service/deregister/:id`
-pub async fn deregister_service(call: &Call<'_>) -> Answer {
+pub async fn deregister_service(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let id = ServiceId::from(tail_text(call));
     let author = authorize::of_service(call, &id).await?;
@@ -104,7 +104,7 @@ pub async fn deregister_service(call: &Call<'_>) -> Answer {
 }
 
 /// `PUT /v1/agent/service/maintenance/:id`
-pub async fn service_maintenance(call: &Call<'_>) -> Answer {
+pub async fn service_maintenance(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let id = ServiceId::from(tail_text(call));
     if id.is_empty() {
@@ -118,7 +118,7 @@ pub async fn service_maintenance(call: &Call<'_>) -> Answer {
 }
 
 /// `PUT /v1/agent/maintenance`
-pub async fn maintenance(call: &Call<'_>) -> Answer {
+pub async fn maintenance(call: &Call<'_>) -> HttpResult {
     let enable = enable_of(call)?;
     let author = authorize::author(call).await?;
     call.state.agent.local.set_node_maintenance(enable, call.query.text("reason"), call.token(), &author).await?;
@@ -126,7 +126,7 @@ pub async fn maintenance(call: &Call<'_>) -> Answer {
 }
 
 /// `GET /v1/agent/health/service/id/:id`
-pub async fn service_health_by_id(call: &Call<'_>) -> Answer {
+pub async fn service_health_by_id(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let id = tail_text(call);
     if id.is_empty() {
@@ -152,7 +152,7 @@ pub async fn service_health_by_id(call: &Call<'_>) -> Answer {
 }
 
 /// `GET /v1/agent/health/service/name/:name`
-pub async fn service_health_by_name(call: &Call<'_>) -> Answer {
+pub async fn service_health_by_name(call: &Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let name = tail_text(call);
     if name.is_empty() {
@@ -183,7 +183,7 @@ fn plain_text(text: String) -> Reply {
     Reply::text(StatusCode::OK, text).with_header(CONTENT_TYPE, HeaderValue::from_static("text/plain"))
 }
 
-fn reasoned(reply: Reply, reason: &str) -> Answer {
+fn reasoned(reply: Reply, reason: &str) -> HttpResult {
     // Omit the header if the reason contains invalid characters; the body contains it as well.
     Ok(match HeaderValue::try_from(reason) {
         Ok(value) => reply.with_header(REASON, value),
@@ -200,7 +200,7 @@ fn severity(status: &str) -> u8 {
     }
 }
 
-fn answer_health(call: &Call<'_>, status: &'static str, json: Reply) -> Answer {
+fn answer_health(call: &Call<'_>, status: &'static str, json: Reply) -> HttpResult {
     let code = match status {
         "passing" => StatusCode::OK,
         "warning" => StatusCode::TOO_MANY_REQUESTS,

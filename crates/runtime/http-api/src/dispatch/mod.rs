@@ -21,7 +21,7 @@ use super::migration::{Forwarding, forward};
 use super::path::{Path, is_literal, resolve_path, shortest};
 use super::query::Query;
 use super::redirect::redirect;
-use super::reply::{Answer, Failure, RenderOptions, Reply, render};
+use super::reply::{Failure, HttpResult, RenderOptions, Reply, render};
 use super::routes::{Endpoint, FAMILIES, Route};
 use super::ui::Ui;
 use super::{HttpState, authorize, budgets, gzip};
@@ -150,7 +150,7 @@ pub async fn handle(State(state): State<Arc<HttpState>>, request: Request<Body>)
 }
 
 /// Returns the response of the handler, or that of Consul during a migration.
-async fn answer(endpoint: &Endpoint, call: &mut Call<'_>, head: &http::request::Parts) -> Answer {
+async fn answer(endpoint: &Endpoint, call: &mut Call<'_>, head: &http::request::Parts) -> HttpResult {
     loop {
         let reply = permitted(call.state, endpoint, call).await;
         if !call.must_forward() {
@@ -164,7 +164,7 @@ async fn answer(endpoint: &Endpoint, call: &mut Call<'_>, head: &http::request::
 }
 
 /// Handles the request if it meets the conditions of its endpoint.
-async fn permitted(state: &HttpState, endpoint: &Endpoint, call: &mut Call<'_>) -> Answer {
+async fn permitted(state: &HttpState, endpoint: &Endpoint, call: &mut Call<'_>) -> HttpResult {
     state.policy.check_writer(&endpoint.method, call.client)?;
     authorize::check(call, endpoint.access).await?;
     // The servers limit the filters that they evaluate.
@@ -192,7 +192,7 @@ fn trace(mut span: Span, method: &Method, route: &'static str, status: StatusCod
 }
 
 /// Renders a response and adds the configured headers.
-async fn render_with_headers(state: &HttpState, reply: Answer, render_options: RenderOptions) -> Response {
+async fn render_with_headers(state: &HttpState, reply: HttpResult, render_options: RenderOptions) -> Response {
     let mut response = render(reply, render_options).await;
     if state.translate_wan_addresses {
         response.headers_mut().insert("x-consul-translate-addresses", HeaderValue::from_static("true"));
@@ -243,7 +243,7 @@ async fn page(ui: &Ui, head: &http::request::Parts, path: &[u8]) -> Response {
     }
 }
 
-async fn plain(response: Answer) -> Response {
+async fn plain(response: HttpResult) -> Response {
     render(response, RenderOptions { pretty: false, gzip: false }).await
 }
 

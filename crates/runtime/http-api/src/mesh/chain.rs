@@ -6,10 +6,10 @@ use server::request::{MeshQuery, Overrides, Query};
 
 use crate::decode::read;
 use crate::extract::Call;
-use crate::reply::{Answer, Failure};
+use crate::reply::{Failure, HttpResult};
 
 /// Returns the discovery chain of a service. An optional body contains overrides.
-pub async fn compile(call: &mut Call<'_>) -> Answer {
+pub async fn compile(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let options = call.read_options()?;
     let service = ServiceName::new(call.name("Bad request: Missing chain name")?);

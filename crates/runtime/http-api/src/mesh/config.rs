@@ -8,10 +8,10 @@ use server::request::{MeshQuery, MeshWrite};
 use super::send_request;
 use crate::decode::read;
 use crate::extract::{Call, parse_u64};
-use crate::reply::{Answer, Failure, Reply};
+use crate::reply::{Failure, HttpResult, Reply};
 
 /// Writes a config entry.
-pub async fn put(call: &mut Call<'_>) -> Answer {
+pub async fn put(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let wrong = |error: String| Failure::bad_request(format!("Bad request: Request decoding failed: {error}"));
     let body = call.take_body().await?;
@@ -36,7 +36,7 @@ fn cas_of(call: &Call<'_>) -> Result<Option<u64>, Failure> {
 }
 
 /// Returns one config entry, all of a kind, or all.
-pub async fn get(call: &mut Call<'_>) -> Answer {
+pub async fn get(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let path = String::from_utf8_lossy(call.path_suffix).into_owned();
     let kind_of = |text: &str| text.parse::<EntryKind>().map_err(|error| Failure::internal(error.to_string()));
@@ -55,7 +55,7 @@ pub async fn get(call: &mut Call<'_>) -> Answer {
 }
 
 /// Deletes a config entry.
-pub async fn delete(call: &mut Call<'_>) -> Answer {
+pub async fn delete(call: &mut Call<'_>) -> HttpResult {
     call.refuse_namespace()?;
     let path = String::from_utf8_lossy(call.path_suffix).into_owned();
     let Some((kind, name)) = path.split_once('/') else {

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::{read_json, send_request};
 use crate::decode::read;
 use crate::extract::Call;
-use crate::reply::{Answer, Failure, Reply};
+use crate::reply::{Failure, HttpResult, Reply};
 
 /// Returns the roots if the mesh is enabled.
 async fn known(call: &Call<'_>) -> Result<Option<Json>, Failure> {
@@ -24,7 +24,7 @@ async fn require(call: &Call<'_>) -> Result<(), Failure> {
 }
 
 /// Returns the roots of the mesh.
-pub async fn roots(call: &mut Call<'_>) -> Answer {
+pub async fn roots(call: &mut Call<'_>) -> HttpResult {
     require(call).await.map_err(Failure::with_read_headers)?;
     if call.query.text("pem") == "true" {
         return certificates(call).await;
@@ -35,7 +35,7 @@ pub async fn roots(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the root certificates in PEM format.
-async fn certificates(call: &Call<'_>) -> Answer {
+async fn certificates(call: &Call<'_>) -> HttpResult {
     let roots = read_json(call, MeshQuery::CaRoots).await?.and_then(|mut roots| roots.get_mut("Roots").map(Json::take));
     let roots: Vec<CaRoot> = serde_json::from_value(roots.unwrap_or_default())
         .map_err(|error| Failure::internal(format!("invalid response from the servers: {error}")))?;
@@ -49,20 +49,20 @@ async fn certificates(call: &Call<'_>) -> Answer {
 }
 
 /// Returns the roots from the agent's cache.
-pub async fn agent_roots(call: &mut Call<'_>) -> Answer {
+pub async fn agent_roots(call: &mut Call<'_>) -> HttpResult {
     require(call).await?;
     call.always_cached_read(call.read_options_of_all()?, Query::Mesh(MeshQuery::CaRoots)).await
 }
 
 /// Returns the configuration of the certificate authority.
-pub async fn configuration(call: &mut Call<'_>) -> Answer {
+pub async fn configuration(call: &mut Call<'_>) -> HttpResult {
     require(call).await?;
     let (_, reply) = send_request(call, MeshQuery::CaConfiguration).await?;
     reply.ok_or_else(|| Failure::internal(DISABLED))
 }
 
 /// Changes the configuration of the certificate authority.
-pub async fn configure(call: &mut Call<'_>) -> Answer {
+pub async fn configure(call: &mut Call<'_>) -> HttpResult {
     let body = call.take_body().await?;
     let wrong = |error| Failure::bad_request(format!("Bad request: Request decode failed: {error}"));
     let CaBody { provider, config, state, force_without_cross_signing } = read(&body).map_err(wrong)?;
@@ -75,7 +75,7 @@ pub async fn configure(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns the leaf certificate of a service with its private key.
-pub async fn leaf(call: &mut Call<'_>) -> Answer {
+pub async fn leaf(call: &mut Call<'_>) -> HttpResult {
     let service = String::from_utf8_lossy(call.path_suffix).into_owned();
     if service.is_empty() {
         return Err(Failure::internal("URI must be either service or agent"));

@@ -11,7 +11,7 @@ use server::request::{MeshQuery, MeshWrite};
 use super::{read_json, send_request};
 use crate::decode::read;
 use crate::extract::Call;
-use crate::reply::{Answer, Failure, Reply};
+use crate::reply::{Failure, HttpResult, Reply};
 
 /// Maximum number of manually assigned addresses per service.
 const MANUAL_ADDRESSES_MAX: usize = 8;
@@ -19,7 +19,7 @@ const MANUAL_ADDRESSES_MAX: usize = 8;
 const ATTEMPTS_MAX: usize = 5;
 
 /// Lists the services that are exported to other clusters, or imported from them.
-pub async fn list(call: &mut Call<'_>, query: MeshQuery) -> Answer {
+pub async fn list(call: &mut Call<'_>, query: MeshQuery) -> HttpResult {
     let (meta, reply) = send_request(call, query).await?;
     let reply = reply.ok_or_else(|| Failure::internal("the server did not return a list of services"))?;
     Ok(reply.with_read(&meta))
@@ -35,7 +35,7 @@ struct Assignment {
 
 /// Assigns virtual IP addresses to a service. Addresses of other services are reassigned, and these services are
 /// returned.
-pub async fn assign_virtual_ips(call: &mut Call<'_>) -> Answer {
+pub async fn assign_virtual_ips(call: &mut Call<'_>) -> HttpResult {
     let body = call.take_body().await?;
     let wrong = |text: String| Failure::bad_request(format!("Bad request: {text}"));
     let given: Assignment = read(&body).map_err(|error| wrong(format!("Request decode failed: {error}")))?;

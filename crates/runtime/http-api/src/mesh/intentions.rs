@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::{read_json, send_request};
 use crate::decode;
 use crate::extract::Call;
-use crate::reply::{Answer, Failure, Reply};
+use crate::reply::{Failure, HttpResult, Reply};
 
 const BAD_ID: &str = "failed intention lookup: index error: UUID must be 36 characters";
 
@@ -50,14 +50,14 @@ fn read_permissions(permissions: Json) -> Result<Vec<Permission>, Failure> {
 }
 
 /// Returns all intentions.
-pub async fn list(call: &mut Call<'_>) -> Answer {
+pub async fn list(call: &mut Call<'_>) -> HttpResult {
     let (meta, reply) = send_request(call, MeshQuery::Intentions).await.map_err(Failure::with_read_headers)?;
     let reply = reply.ok_or_else(|| Failure::internal("the server has no list of intentions"))?;
     Ok(reply.with_read(&meta))
 }
 
 /// Creates an intention. The ID is generated here, so that retrying the request does not create a duplicate.
-pub async fn create(call: &mut Call<'_>) -> Answer {
+pub async fn create(call: &mut Call<'_>) -> HttpResult {
     let mut intention = take(call).await?;
     if !intention.id.is_empty() {
         return Err(Failure::internal("ID must be empty when creating a new intention"));
@@ -76,14 +76,14 @@ fn id_of(call: &Call<'_>) -> Option<String> {
 }
 
 /// Returns one intention.
-pub async fn get(call: &mut Call<'_>) -> Answer {
+pub async fn get(call: &mut Call<'_>) -> HttpResult {
     let id = id_of(call).ok_or_else(|| Failure::bad_request(format!("Bad request: {BAD_ID}")))?;
     let (_, reply) = send_request(call, MeshQuery::Intention { id }).await?;
     reply.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, "Intention not found"))
 }
 
 /// Updates an intention.
-pub async fn update(call: &mut Call<'_>) -> Answer {
+pub async fn update(call: &mut Call<'_>) -> HttpResult {
     let mut intention = take(call).await?;
     let bad_id = || Failure::internal(format!("Intention lookup failed: {BAD_ID}"));
     intention.id = id_of(call).ok_or_else(bad_id)?;
@@ -93,7 +93,7 @@ pub async fn update(call: &mut Call<'_>) -> Answer {
 }
 
 /// Deletes an intention.
-pub async fn delete(call: &mut Call<'_>) -> Answer {
+pub async fn delete(call: &mut Call<'_>) -> HttpResult {
     let bad_id = || Failure::internal(format!("Intention lookup failed: {BAD_ID}"));
     let id = id_of(call).ok_or_else(bad_id)?;
     call.write_in(call.query.text("dc"), MeshWrite::DeleteIntention { id }.into()).await?;
@@ -116,7 +116,7 @@ fn exact_ends(call: &Call<'_>) -> Result<(String, String), Failure> {
 }
 
 /// Returns the intention between two services.
-pub async fn get_exact(call: &mut Call<'_>) -> Answer {
+pub async fn get_exact(call: &mut Call<'_>) -> HttpResult {
     let (source, destination) = exact_ends(call)?;
     let (meta, reply) = send_request(call, MeshQuery::ExactIntention { source, destination }).await?;
     let missing = || Reply::text(StatusCode::NOT_FOUND, "Intention not found");
@@ -124,7 +124,7 @@ pub async fn get_exact(call: &mut Call<'_>) -> Answer {
 }
 
 /// Creates or replaces the intention between two services.
-pub async fn put_exact(call: &mut Call<'_>) -> Answer {
+pub async fn put_exact(call: &mut Call<'_>) -> HttpResult {
     let (source, destination) = exact_ends(call)?;
     let mut intention = take(call).await?;
     if !intention.id.is_empty() {
@@ -140,7 +140,7 @@ pub async fn put_exact(call: &mut Call<'_>) -> Answer {
 }
 
 /// Deletes the intention between two services.
-pub async fn delete_exact(call: &mut Call<'_>) -> Answer {
+pub async fn delete_exact(call: &mut Call<'_>) -> HttpResult {
     let (source, destination) = exact_ends(call)?;
     let write = MeshWrite::DeleteExactIntention { source, destination };
     call.write_in(call.query.text("dc"), write.into()).await?;
@@ -159,7 +159,7 @@ fn split_name(text: &str) -> Result<(String, String), Failure> {
 }
 
 /// Returns the intentions that match services as source or destination.
-pub async fn matching(call: &mut Call<'_>) -> Answer {
+pub async fn matching(call: &mut Call<'_>) -> HttpResult {
     let side = match required(call, "by")? {
         "source" => IntentionSide::Source,
         "destination" => IntentionSide::Destination,
@@ -175,7 +175,7 @@ pub async fn matching(call: &mut Call<'_>) -> Answer {
 }
 
 /// Returns whether an intention allows a connection between two services.
-pub async fn check(call: &mut Call<'_>) -> Answer {
+pub async fn check(call: &mut Call<'_>) -> HttpResult {
     let (source, destination) = (required(call, "source")?, required(call, "destination")?);
     let kind = call.query.text("source-type");
     if !matches!(kind, "" | "consul") {
@@ -208,7 +208,7 @@ pub(crate) struct Authorize {
 }
 
 /// Returns whether the owner of a certificate can connect to a local service.
-pub async fn authorize(call: &mut Call<'_>) -> Answer {
+pub async fn authorize(call: &mut Call<'_>) -> HttpResult {
     let body = call.take_body().await?;
     let wrong = |text: String| Failure::bad_request(format!("Bad request: {text}"));
     let given: Authorize = decode::read(&body).map_err(|error| wrong(format!("Request decode failed: {error}")))?;

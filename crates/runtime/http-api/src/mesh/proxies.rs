@@ -4,16 +4,16 @@ use acl::{Level, Resource};
 use http::StatusCode;
 
 use crate::extract::Call;
-use crate::reply::{Answer, Failure, Reply};
+use crate::reply::{Failure, HttpResult, Reply};
 
 /// The connected proxies, with what they rejected.
-pub async fn list(call: &mut Call<'_>) -> Answer {
+pub async fn list(call: &mut Call<'_>) -> HttpResult {
     let caller = call.caller().await?;
     Reply::json_of(&call.state.proxies.list(|service| caller.allows(Resource::Service, service, Level::Read)))
 }
 
 /// The configuration of a proxy as JSON of Envoy, by type and name, without its private key.
-pub async fn configuration(call: &mut Call<'_>) -> Answer {
+pub async fn configuration(call: &mut Call<'_>) -> HttpResult {
     let id = String::from_utf8_lossy(call.path_suffix).into_owned();
     let unknown = || {
         let text = format!("no proxy with the ID {id:?} is connected to this agent");

@@ -11,11 +11,11 @@ mod tests;
 use bytes::Bytes;
 
 use crate::extract::Call;
-use crate::reply::{Answer, Reply};
+use crate::reply::{HttpResult, Reply};
 
 const DESCRIPTION: &str = include_str!("../../openapi.json");
 
 /// Returns the description.
-pub async fn description(_: &Call<'_>) -> Answer {
+pub async fn description(_: &Call<'_>) -> HttpResult {
     Ok(Reply::json(Bytes::from_static(DESCRIPTION.as_bytes())))
 }
