@@ -45,7 +45,8 @@ fn intentions_require_tokens() {
         {"Action": "allow", "HTTP": {"PathPrefix": "/admin"}, "JWT": admins("login")},
         {"Action": "allow", "HTTP": {"PathPrefix": "/"}},
     ]);
-    let any = json!({"Providers": [{"Name": "login"}, {"Name": "remote"}, {"Name": "missing"}]});
+    set_entry(&mesh.agent, &entry("jwt-provider", "unusable", json!({"JSONWebKeySet": {"Local": {"JWKS": "!"}}})));
+    let any = json!({"Providers": [{"Name": "login"}, {"Name": "remote"}, {"Name": "unusable"}]});
     let intentions = json!({"JWT": any, "Sources": [{"Name": "web", "Permissions": permissions}]});
     set_entry(&mesh.agent, &entry("service-intentions", "api", intentions));
     mesh.until("/", "403");

@@ -144,7 +144,8 @@ impl Bootstrap {
             ("envoy_dogstatsd_url", &settings.envoy_dogstatsd_url, "envoy.stat_sinks.dog_statsd", DOG_STATSD),
         ] {
             let Some(url) = url else { continue };
-            let address = statsd_address(url, environment).map_err(|cause| BootstrapError::new(name, cause))?;
+            let address =
+                statsd_address(url, environment).map_err(|cause| BootstrapError::new(name, cause.to_string()))?;
             sinks.push(extension(sink, message, json!({"address": address})));
         }
         let mut document = json!({
@@ -324,8 +325,8 @@ pub fn bind_address(given: &str) -> Option<SocketAddr> {
 }
 
 /// Reads the URL of a StatsD server. As in Consul, it may be one environment variable, or contain `${HOST_IP}`.
-fn statsd_address(given: &str, environment: Environment<'_>) -> Result<Json, String> {
-    let variable = |name: &str| environment(name).ok_or_else(|| format!("the environment variable {name} is not set"));
+fn statsd_address(given: &str, environment: Environment<'_>) -> Result<Json, InvalidSink> {
+    let variable = |name: &str| environment(name).ok_or_else(|| InvalidSink::Variable(name.to_owned()));
     let url = match given.strip_prefix('$') {
         Some(name) => variable(name.trim_matches(['{', '}']))?,
         None if given.contains("${HOST_IP}") => {
@@ -339,8 +340,7 @@ fn statsd_address(given: &str, environment: Environment<'_>) -> Result<Json, Str
         return Ok(pipe(path));
     }
     let server = url.strip_prefix("udp://").and_then(bind_address);
-    let mut address =
-        socket(server.ok_or_else(|| format!("{given:?} is not of the form udp://IP:port or unix://PATH"))?);
+    let mut address = socket(server.ok_or_else(|| InvalidSink::Url(given.to_owned()))?);
     address["socket_address"]["protocol"] = "UDP".into();
     Ok(address)
 }
@@ -384,6 +384,15 @@ fn tag_pattern(before: &str, optional: &str, parts: &[&str], at: usize) -> Strin
     let part = |(position, part): (usize, &&str)| if position == at { format!("({part})") } else { (*part).to_owned() };
     let parts: Vec<String> = parts.iter().enumerate().map(part).collect();
     format!("^{before}[.]({optional}{}[.])", parts.join("[.]"))
+}
+
+/// Reason why the address of a metrics sink cannot be used.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum InvalidSink {
+    #[error("the environment variable {0} is not set")]
+    Variable(String),
+    #[error("{0:?} is not of the form udp://IP:port or unix://PATH")]
+    Url(String),
 }
 
 #[cfg(test)]
@@ -458,7 +467,7 @@ mod tests {
         assert_eq!(read("$STATSD").unwrap()["socket_address"]["port_value"], 1);
         assert_eq!(read("udp://${HOST_IP}:8125").unwrap()["socket_address"]["address"], "::1");
         assert_eq!(read("unix:///run/statsd.sock").unwrap(), pipe("/run/statsd.sock"));
-        assert!(read("$OTHER").unwrap_err().contains("OTHER is not set"));
+        assert!(read("$OTHER").unwrap_err().to_string().contains("OTHER is not set"));
     }
 
     #[test]

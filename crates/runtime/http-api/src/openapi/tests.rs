@@ -97,9 +97,10 @@ fn generate() -> String {
         ((*name).to_owned(), described)
     };
     let mut schemas = generator.take_definitions(true);
+    // It has no defaults because it is never read, but leaves out empty fields like the others.
+    schemas["AgentService"]["required"] = json!(["ID", "Service"]);
     schemas.sort_keys();
-    let other =
-        "An error with its cause as text, or a result whose status code has a meaning, such as 409 for a transaction.";
+    let other = "An error, usually with its cause as text, or a result whose status code has a meaning, such as 409 for a transaction.";
     let mut document = json!({
         "openapi": "3.1.0",
         "info": {"title": "Concord", "version": env!("CARGO_PKG_VERSION"), "description": INTRODUCTION},
@@ -110,7 +111,7 @@ fn generate() -> String {
                 "token": {"type": "apiKey", "in": "header", "name": "X-Consul-Token"},
                 "bearer": {"type": "http", "scheme": "bearer"},
             },
-            "responses": {"Other": {"description": other, "content": {"*/*": {}}}},
+            "responses": {"Other": {"description": other}},
             "parameters": PARAMETERS.iter().map(parameter).collect::<Map<_, _>>(),
             "schemas": schemas,
         },

@@ -13,7 +13,7 @@ use crate::limits::{TEMPLATE_NAME_BYTES_MAX, TEMPLATE_REGEXES_MAX};
 use crate::request::RequestError;
 
 /// Compiled regular expressions by their text. Anybody can execute a template, but only its author pays for compiling.
-static REGEXES: LazyLock<BoundedCache<String, Result<Arc<Pattern>, String>>> =
+static REGEXES: LazyLock<BoundedCache<String, Result<Arc<Pattern>, RequestError>>> =
     LazyLock::new(|| BoundedCache::new(TEMPLATE_REGEXES_MAX));
 
 /// Template with its compiled regular expression.
@@ -33,7 +33,8 @@ impl<'a> Template<'a> {
             return Err(wrong(format!("Bad Template.Type '{}'", query.template.kind)));
         }
         let text = &query.template.regexp;
-        let compiled = || REGEXES.get_or_insert_with(text, || pattern::compile(text).map(Arc::new));
+        let compile = || pattern::compile(text).map(Arc::new).map_err(|reason| failure!("{reason}"));
+        let compiled = || REGEXES.get_or_insert_with(text, compile);
         let regexp = (!text.is_empty()).then(compiled).transpose();
         let regexp = regexp.map_err(|reason| wrong(format!("Bad Regexp: {reason}")))?;
         Ok(Self { query, regexp })
