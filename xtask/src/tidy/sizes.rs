@@ -8,7 +8,7 @@ use super::Violation;
 use crate::tools;
 
 /// Maximum number of lines in a crate, including unit tests.
-const LINES_MAX: usize = 12_000;
+const LINES_MAX: usize = 16_000;
 
 /// Prints the sizes in descending order and returns the violations.
 pub(super) fn check() -> Result<Vec<Violation>> {

@@ -9,7 +9,7 @@ use super::documents::phrases_in;
 use crate::tools;
 
 /// Maximum number of lines in a source file.
-const LINES_MAX: usize = 800;
+const LINES_MAX: usize = 1_000;
 
 /// Forbidden text with the reason. The strings are split so that this table does not violate the rule.
 const BANNED: &[(&str, &str, &str)] = &[

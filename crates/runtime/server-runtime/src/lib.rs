@@ -14,6 +14,7 @@ pub mod login;
 pub mod membership;
 mod metrics;
 mod migration;
+mod migrator;
 pub mod peering;
 pub mod peering_requests;
 mod query_failover;

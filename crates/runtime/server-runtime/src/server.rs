@@ -40,7 +40,7 @@ use super::replication::Replicator;
 use crate::auto_config::AutoConfigServer;
 use crate::login::Logins;
 use crate::membership::{AcceptedOffer, Offer, OfferResponse};
-use crate::migration::Migrator;
+use crate::migrator::Migrator;
 use crate::peering_requests::PeerContacts;
 use crate::sessions::SessionClocks;
 

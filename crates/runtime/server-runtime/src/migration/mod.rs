@@ -16,58 +16,12 @@ use serf::member_tags::{self, AgentKind};
 use server::request::migration::{Forwarded, MigrationReply, MigrationRequest};
 use server::request::{Action, Cluster, Consistency, ErrorKind, ReadOptions, Request, RequestError, Response, Write};
 use state::{Command, MigrationStep, Outcome, Table};
-use tokio::sync::{Notify, RwLock, mpsc, oneshot};
-use tokio::time::Instant;
+use tokio::sync::oneshot;
 
+use crate::migrator::{Migrator, Progress, SwitchOrder};
 use crate::server::{Attempt, Server};
 
-/// State of a migration on this server, besides the replicated one.
-pub(crate) struct Migrator {
-    /// Consul, if this server is configured to follow it.
-    source: Option<Source>,
-    /// Shared by forwarded requests, and exclusive during the switch.
-    hold: RwLock<()>,
-    /// Notified after the switch.
-    switched: Notify,
-    /// Notified when the copy should be updated without the usual pause.
-    outdated: Notify,
-    /// Requests for the switch. The task that follows Consul executes them, so that no client can cancel one halfway.
-    switches: Mutex<Option<mpsc::Sender<SwitchOrder>>>,
-    progress: Mutex<Progress>,
-}
-
-/// Request for the switch.
-struct SwitchOrder {
-    is_partial: bool,
-    pause_max: Duration,
-    /// Receives the time for which requests were held.
-    done: oneshot::Sender<Result<Duration, RequestError>>,
-}
-
-/// Result of the comparisons of this leader.
-#[derive(Clone, Default)]
-struct Progress {
-    /// Start of the last successful comparison.
-    compared: Option<Instant>,
-    source_index: u64,
-    records: u64,
-    digest: String,
-    left_out: Vec<String>,
-    last_error: String,
-}
-
 impl Migrator {
-    pub(crate) fn new(source: Option<Source>) -> Self {
-        Self {
-            source,
-            hold: RwLock::default(),
-            switched: Notify::new(),
-            outdated: Notify::new(),
-            switches: Mutex::default(),
-            progress: Mutex::default(),
-        }
-    }
-
     fn source(&self) -> Result<&Source, RequestError> {
         let text = "the leader cannot reach Consul: add the migration block to the configuration of all servers";
         self.source.as_ref().ok_or_else(|| failed(text))

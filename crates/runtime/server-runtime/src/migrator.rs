@@ -1,0 +1,57 @@
+//! State that a server has in memory during a migration from Consul. The `migration` module works on it.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use migration::Source;
+use server::request::RequestError;
+use tokio::sync::{Notify, RwLock, mpsc, oneshot};
+use tokio::time::Instant;
+
+/// State of a migration on this server, besides the replicated one.
+pub(crate) struct Migrator {
+    /// Consul, if this server is configured to follow it.
+    pub(crate) source: Option<Source>,
+    /// Shared by forwarded requests, and exclusive during the switch.
+    pub(crate) hold: RwLock<()>,
+    /// Notified after the switch.
+    pub(crate) switched: Notify,
+    /// Notified when the copy should be updated without the usual pause.
+    pub(crate) outdated: Notify,
+    /// Requests for the switch. The task that follows Consul executes them, so that no client can cancel one halfway.
+    pub(crate) switches: Mutex<Option<mpsc::Sender<SwitchOrder>>>,
+    pub(crate) progress: Mutex<Progress>,
+}
+
+/// Request for the switch.
+pub(crate) struct SwitchOrder {
+    pub(crate) is_partial: bool,
+    pub(crate) pause_max: Duration,
+    /// Receives the time for which requests were held.
+    pub(crate) done: oneshot::Sender<Result<Duration, RequestError>>,
+}
+
+/// Result of the comparisons of this leader.
+#[derive(Clone, Default)]
+pub(crate) struct Progress {
+    /// Start of the last successful comparison.
+    pub(crate) compared: Option<Instant>,
+    pub(crate) source_index: u64,
+    pub(crate) records: u64,
+    pub(crate) digest: String,
+    pub(crate) left_out: Vec<String>,
+    pub(crate) last_error: String,
+}
+
+impl Migrator {
+    pub(crate) fn new(source: Option<Source>) -> Self {
+        Self {
+            source,
+            hold: RwLock::default(),
+            switched: Notify::new(),
+            outdated: Notify::new(),
+            switches: Mutex::default(),
+            progress: Mutex::default(),
+        }
+    }
+}
