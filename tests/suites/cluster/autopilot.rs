@@ -89,6 +89,15 @@ fn servers_become_voters_when_stable_and_replicas_never() {
 }
 
 #[test]
+fn a_server_is_promoted_although_heartbeats_are_rarer_than_the_contact_threshold() {
+    let program = Program::ours();
+    let slow = "-hcl=performance { raft_multiplier = 5 } autopilot { server_stabilization_time = \"3s\" }";
+    let mut cluster = Cluster::start(&program, 1, &[slow]);
+    cluster.add(&program, &[slow]);
+    wait_for(&cluster, "the second to vote", &rows(&[(0, true), (1, true)]));
+}
+
+#[test]
 fn a_new_cluster_with_access_control_takes_its_first_settings_from_the_configuration() {
     let token = "5d9c3d3e-0e0f-4a6c-9d6a-6a1f2b3c4d5e";
     let tokens = format!("tokens {{ initial_management = {token:?} default = {token:?} }}");

@@ -234,6 +234,16 @@ impl LocalAgent {
         author: &Author,
         replace_checks: bool,
     ) -> Result<(), LocalError> {
+        self.add_service(spec, author, replace_checks).await.map(drop)
+    }
+
+    /// Like [`Self::register_service`]. Returns the IDs of the checks of the service and its sidecar.
+    pub(super) async fn add_service(
+        &self,
+        spec: &ServiceSpec,
+        author: &Author,
+        replace_checks: bool,
+    ) -> Result<Vec<CheckId>, LocalError> {
         let service = build_service(spec)?;
         let checks = build_service_checks(&self.settings.node.node, &service, spec)?;
         let _alone = match spec.sidecar() {
@@ -251,10 +261,11 @@ impl LocalAgent {
             all.push(Registration { service, checks, token: sidecar.token, source, is_sidecar: true });
         }
         self.admit(author, &all)?;
+        let ids = all.iter().flat_map(|it| &it.checks).map(|built| built.check.check_id.clone()).collect();
         for registration in all {
             self.put_service(registration, replace_checks).await?;
         }
-        Ok(())
+        Ok(ids)
     }
 
     /// Authorizes services with their checks, before any of them is registered.
@@ -445,7 +456,7 @@ impl LocalAgent {
         let stored = stored_check(&built, &token, source);
         self.on_disk(move |store| match source {
             Source::Remote => store.put_check(&stored),
-            Source::Local => store.remove_check(&stored.check.check_id),
+            Source::Local => store.remove_definition(&stored.check.check_id),
         })
         .await?;
         let now = Instant::now();

@@ -3,14 +3,14 @@
 //! Definitions in configuration files override stored registrations with the same ID. Stored checks start as critical,
 //! so that no traffic is sent to services of unknown health, except for TTL checks whose last result has not expired.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use crate::Probe;
 use crate::store::StoredCheckState;
-use model::{CheckId, HealthCheck, ServiceId, Status};
+use model::{CheckId, ServiceId, Status};
 
 use super::agent::{LocalAgent, LocalSettings, ServerCall};
 use super::author::Author;
@@ -19,7 +19,7 @@ use super::error::LocalError;
 use super::registry::{OutputDelay, Registry, Source};
 use super::sidecar::sidecar_id;
 use super::spec::{ServiceSpec, StandaloneCheckSpec};
-use super::store::{Store, StoreError, StoredRegistrations};
+use super::store::{Store, StoreError, StoredCheck, StoredService};
 
 /// Reason why the registrations cannot be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -61,15 +61,18 @@ impl LocalAgent {
     ) -> Result<Arc<Self>, OpenError> {
         let store = data_dir.map(Store::open).transpose()?;
         let stored = store.as_ref().map(Store::load).transpose()?.unwrap_or_default();
-        let states = stored.states.clone();
-        let registry = restore(stored, SystemTime::now(), Instant::now());
+        let registry = restore_services(stored.services);
         let local = Arc::new_cyclic(|this| Self::new(settings, store, registry, send_request, this.clone()));
         local.runner.set_restoring(data_dir.is_some());
-        local.start_restored();
         local.define(services, checks).await?;
+        // Stored checks can belong to the services of configuration files.
+        for check in stored.checks {
+            local.restore_check(check);
+        }
         local.runner.set_restoring(false);
-        // The checks of configuration files did not exist before.
-        local.with_registry_mut(|registry| restore_results(registry, &states, SystemTime::now(), Instant::now()));
+        local.with_registry_mut(|registry| {
+            restore_results(registry, &stored.states, SystemTime::now(), Instant::now());
+        });
         Ok(local)
     }
 
@@ -83,7 +86,6 @@ impl LocalAgent {
                 service_id(spec) == *id || (spec.sidecar().is_some() && sidecar_id(&service_id(spec)) == *id)
             })
         };
-        let is_defined_check = |check: &HealthCheck| checks.iter().any(|spec| check_id(spec) == &*check.check_id);
         let (old_services, old_checks) = self.with_registry(|registry| {
             let from_file = |source: Source| source == Source::Local;
             let services = registry.services().values().filter(|entry| from_file(entry.source));
@@ -97,37 +99,57 @@ impl LocalAgent {
             let gone = self.deregister_service(id, &Author::local()).await;
             gone.map_err(|cause| OpenError::Service { name: id.to_string(), cause })?;
         }
-        for check in old_checks.iter().filter(|check| check.service_id.is_empty() && !is_defined_check(check)) {
+        let defined = self.define(services, checks).await?;
+        for check in old_checks.iter().filter(|check| !defined.contains(&check.check_id)) {
             let gone = self.deregister_check(&check.check_id, &Author::local()).await;
             gone.map_err(|cause| OpenError::Check { name: check.name.clone(), cause })?;
-        }
-        self.define(services, checks).await
-    }
-
-    async fn define(&self, services: &[ServiceSpec], checks: &[StandaloneCheckSpec]) -> Result<(), OpenError> {
-        for spec in services {
-            let defined = self.register_service(spec, &Author::local(), true).await;
-            defined.map_err(|cause| OpenError::Service { name: spec.name.to_string(), cause })?;
-        }
-        for spec in checks {
-            let defined = self.register_check(spec, &Author::local()).await;
-            defined.map_err(|cause| OpenError::Check { name: spec.check.name.clone(), cause })?;
         }
         Ok(())
     }
 
-    /// Starts the restored checks. Script checks are only started if they are still allowed.
-    fn start_restored(&self) {
-        let now = Instant::now();
-        let restored: Vec<_> = self.with_registry(|registry| {
-            let entries = registry.checks().values();
-            entries
-                .filter_map(|entry| {
-                    Some((entry.check.check_id.clone(), entry.spec.clone()?, entry.token.clone(), entry.source))
-                })
-                .collect()
+    /// Registers the definitions of configuration files, and returns the IDs of their checks.
+    async fn define(
+        &self,
+        services: &[ServiceSpec],
+        checks: &[StandaloneCheckSpec],
+    ) -> Result<BTreeSet<CheckId>, OpenError> {
+        let mut ids = BTreeSet::new();
+        for spec in services {
+            let defined = self.add_service(spec, &Author::local(), false).await;
+            ids.extend(defined.map_err(|cause| OpenError::Service { name: spec.name.to_string(), cause })?);
+        }
+        for spec in checks {
+            let defined = self.register_check(spec, &Author::local()).await;
+            defined.map_err(|cause| OpenError::Check { name: spec.check.name.clone(), cause })?;
+            ids.insert(CheckId::new(check_id(spec)));
+        }
+        Ok(ids)
+    }
+
+    /// Adds and starts a stored check, unless a configuration file defines its ID or its service is gone. A script
+    /// check only starts if it is still allowed.
+    fn restore_check(&self, stored: StoredCheck) {
+        let StoredCheck { mut check, spec, token, source } = stored;
+        let (id, now) = (check.check_id.clone(), Instant::now());
+        check.status = Status::Critical.into();
+        let is_added = self.with_registry_mut(|registry| {
+            if registry.checks().contains_key(&id) {
+                return false;
+            }
+            if !check.service_id.is_empty() && !registry.services().contains_key(&check.service_id) {
+                tracing::warn!(
+                    target: "agent::local", check = %id, service = %check.service_id,
+                    "dropped a check without its service"
+                );
+                return false;
+            }
+            match spec.clone() {
+                Some(spec) => registry.put_check(BuiltCheck { check, spec }, token.clone(), source, now),
+                None => registry.put_fixed_check(check, token.clone(), now),
+            }
+            true
         });
-        for (id, spec, token, source) in restored {
+        if let Some(spec) = spec.filter(|_| is_added) {
             self.start_check(&id, &spec, &token, source, now);
         }
     }
@@ -141,33 +163,16 @@ fn check_id(spec: &StandaloneCheckSpec) -> &str {
     if spec.check.check_id.is_empty() { &spec.check.name } else { &spec.check.check_id }
 }
 
-/// Restores the stored registrations. Checks without their service are dropped.
-fn restore(stored: StoredRegistrations, wall_clock: SystemTime, now: Instant) -> Registry {
+/// Returns a registry with the stored services.
+fn restore_services(services: Vec<StoredService>) -> Registry {
     let mut registry = Registry::default();
-    for service in stored.services {
+    for service in services {
         let id = service.service.id.clone();
         registry.put_service(service.service, service.token, service.source);
         if service.is_sidecar {
             registry.mark_sidecar(&id);
         }
     }
-    for entry in stored.checks {
-        let mut check = entry.check;
-        let id = check.check_id.clone();
-        if !check.service_id.is_empty() && !registry.services().contains_key(&check.service_id) {
-            tracing::warn!(
-                target: "agent::local", check = %id, service = %check.service_id,
-                "dropped a check without its service"
-            );
-            continue;
-        }
-        check.status = model::Status::Critical.into();
-        match entry.spec {
-            Some(spec) => registry.put_check(BuiltCheck { check, spec }, entry.token, entry.source, now),
-            None => registry.put_fixed_check(check, entry.token, now),
-        }
-    }
-    restore_results(&mut registry, &stored.states, wall_clock, now);
     registry
 }
 

@@ -186,6 +186,14 @@ impl Store {
     /// If a file cannot be removed.
     pub fn remove_check(&self, id: &CheckId) -> Result<(), StoreError> {
         stored_file::remove(&self.states.join(file_name(id)))?;
+        self.remove_definition(id)
+    }
+
+    /// Removes a check, and keeps its result.
+    ///
+    /// # Errors
+    /// If the file cannot be removed.
+    pub fn remove_definition(&self, id: &CheckId) -> Result<(), StoreError> {
         stored_file::remove(&self.checks.join(file_name(id)))
     }
 }

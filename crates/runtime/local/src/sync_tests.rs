@@ -306,3 +306,37 @@ async fn registering_does_not_wait_long_for_servers_that_do_not_answer() {
     tokio::time::timeout(Duration::from_secs(30), local.wait_for_sync()).await.expect("it gives up by itself");
     assert!(catalog.lock().expect("not poisoned").services.is_empty());
 }
+
+#[tokio::test]
+async fn checks_of_a_configured_service_survive_reloads_and_restarts() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let check = |json| serde_json::from_str::<StandaloneCheckSpec>(json).expect("a test's own JSON");
+    let services = [service(r#"{"Name": "web", "Check": {"TTL": "1h"}}"#)];
+    let checks =
+        [check(r#"{"Name": "node", "TTL": "1h"}"#), check(r#"{"Name": "file", "ServiceID": "web", "TTL": "1h"}"#)];
+    let open = || LocalAgent::open(settings(), Some(dir.path()), &services, &checks, None);
+    let states = |local: &LocalAgent| -> Vec<String> {
+        local.with_registry(|it| it.checks().iter().map(|(id, entry)| format!("{id} {}", entry.check.status)).collect())
+    };
+    let wanted =
+        ["_service_maintenance:web critical", "api passing", "file passing", "node passing", "service:web passing"];
+
+    let mut local = open().await.expect("opens");
+    local
+        .register_check(&check(r#"{"Name": "api", "ServiceID": "web", "TTL": "1h"}"#), &anyone())
+        .await
+        .expect("valid");
+    local.set_service_maintenance(&"web".into(), true, "", Token::default(), &anyone()).await.expect("set");
+    for id in ["api", "file", "node", "service:web"] {
+        local.update_ttl(&id.into(), "passing", "", &anyone()).await.expect("a TTL check");
+    }
+    for _ in 0..2 {
+        local.reload(&services, &checks).await.expect("valid");
+        assert_eq!(states(&local), wanted, "after a reload");
+        drop(local);
+        local = open().await.expect("opens");
+        assert_eq!(states(&local), wanted, "after a restart");
+    }
+    local.reload(&[service(r#"{"Name": "web"}"#)], &[]).await.expect("valid");
+    assert_eq!(states(&local), wanted[..2], "only the checks of the files are removed");
+}

@@ -14,6 +14,7 @@ use rpc::directory::KnownServer;
 use tokio::time::Instant;
 
 use super::node::RaftNode;
+use super::settings::Timeouts;
 
 /// Time of a server's last health change.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +37,9 @@ impl RaftNode {
         let own = self.id();
         let servers = self.directory.servers();
         let last = metrics.last_log_index.unwrap_or(0);
+        // An idle leader has no contact between two heartbeats.
+        let heartbeat = Timeouts::new(self.settings().multiplier).heartbeat;
+        let contact_max = config.last_contact_threshold.saturating_add(2 * heartbeat);
         let mut memory = self.memory.lock().unwrap_or_else(PoisonError::into_inner);
         if memory.0 != metrics.current_term {
             *memory = (metrics.current_term, BTreeMap::new());
@@ -53,7 +57,7 @@ impl RaftNode {
             let index = if is_own { last } else { held.index().unwrap_or(0) };
             let is_alive = is_own || known.is_some_and(|server| server.status == MemberStatus::Alive);
             let is_healthy = is_alive
-                && contact.is_some_and(|contact| contact <= config.last_contact_threshold)
+                && contact.is_some_and(|contact| contact <= contact_max)
                 && last.saturating_sub(index) <= config.max_trailing_logs;
             let now = HealthChange { is_healthy, at: Instant::now(), time: SystemTime::now() };
             let since = memory.1.entry(member.id.clone()).or_insert(now);

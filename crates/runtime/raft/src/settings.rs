@@ -116,8 +116,7 @@ impl RaftSettings {
         Config {
             cluster_name: "concord".to_owned(),
             heartbeat_interval: HEARTBEAT_MS * scale,
-            // Followers must receive heartbeats more often than every 200 ms, because autopilot considers them
-            // unhealthy otherwise.
+            // Autopilot allows for two intervals between the contacts with a follower.
             heartbeat_min_interval: Some(HEARTBEAT_MS * scale / 2),
             // `elections` starts the elections. For openraft, the minimum is then only the timeout of requests for
             // votes and transfers, and the maximum is the lease.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -85,6 +85,8 @@ pub struct MembershipManager {
     pool: ConnectionPool,
     expect: u32,
     rules: Rules,
+    /// Logs the first rejection of an offer by a member of a cluster.
+    has_found_cluster: Once,
 }
 
 impl MembershipManager {
@@ -92,7 +94,7 @@ impl MembershipManager {
     #[must_use]
     pub fn new(local: Arc<Server>, expect: u32, rules: Rules) -> Self {
         let (raft, directory, pool) = (local.raft().clone(), local.directory().clone(), local.pool().clone());
-        Self { local, raft, directory, pool, expect, rules }
+        Self { local, raft, directory, pool, expect, rules, has_found_cluster: Once::new() }
     }
 
     /// Runs until Raft stops or the future is dropped.
@@ -145,7 +147,12 @@ impl MembershipManager {
         let asked = servers.iter().map(|server| self.send_offer(&offer, server.id, server.address));
         let Ok(responses) = timeout(OFFER_TIMEOUT, futures::future::join_all(asked)).await else { return false };
         if let Some(server) = servers.iter().zip(&responses).find(|(_, it)| it.is_some_and(|it| it.is_initialized)) {
-            tracing::info!(target: "agent::server", server = %server.0.name, "Existing Raft peers reported, not bootstrapping");
+            self.has_found_cluster.call_once(|| {
+                tracing::info!(
+                    target: "agent::server", server = %server.0.name,
+                    "Existing Raft peers reported, not bootstrapping"
+                );
+            });
             return false;
         }
         if !responses.iter().all(|response| response.is_some_and(|response| response.accepts)) {

@@ -1,11 +1,11 @@
 //! Export of the state in Consul's format, for the way back. It is the reverse of the import, record by record.
 //!
-//! Consul ignores fields that it does not know. Intentions have the format of 1.8 if that can express them, because
+//! Consul ignores fields that it does not know, so config entries with such fields are left out. Intentions have the format of 1.8 if that can express them, because
 //! later versions convert it.
 
 use std::io::{self, Write};
 
-use model::{CaProvider, ConfigEntry, EntryKind, Intention, MeshCa, Node, Timestamp, parse_nanos};
+use model::{CaProvider, ConfigEntry, EntryKind, Intention, Json, MeshCa, Node, Timestamp, parse_nanos};
 use serde::Serialize;
 
 use super::value::{Value, invalid};
@@ -72,6 +72,70 @@ fn first_version(kind: EntryKind) -> ConsulVersion {
     }
 }
 
+/// Fields in the config entries of Consul 1.8.
+const FIELDS_OF_1_8: &str = "CAFile CertFile Checks Config ConnectTimeout CreateIndex Datacenter Datacenters \
+    DefaultSubset Destination Enabled Exact Expose ExternalSNI Failover Filter HTTP Hash Header Hosts Invert KeyFile \
+    Kind ListenerPort Listeners LocalPathPort Match MeshGateway Meta Methods Mode ModifyIndex Name Namespace \
+    NumRetries OnlyPassing ParsedFromCheck Path PathExact PathPrefix PathRegex Paths Port Prefix PrefixRewrite \
+    Present Protocol QueryParam Redirect Regex RequestTimeout RetryOnConnectFailure RetryOnStatusCodes Routes SNI \
+    Service ServiceSubset Services Splits Subsets Suffix TLS Weight";
+
+/// Returns a version of Consul that has a field of an entry. `parent` is empty at the top level.
+fn version_with_field(parent: &str, name: &str) -> ConsulVersion {
+    match (parent, name) {
+        (_, "LoadBalancer") => (1, 9),
+        ("", "Mode") | (_, "TransparentProxy" | "UpstreamConfig") => (1, 10),
+        ("Listeners" | "Services", "TLS") | (_, "Partition" | "RequestHeaders" | "ResponseHeaders" | "SDS") => (1, 11),
+        (_, "CipherSuites" | "TLSMaxVersion" | "TLSMinVersion") => (1, 12),
+        ("", "Destination") | (_, "MaxInboundConnections") => (1, 13),
+        (_, "Defaults" | "LocalConnectTimeoutMs" | "LocalRequestTimeoutMs" | "Peer" | "RetryOn" | "Targets") => (1, 14),
+        ("", "RequestTimeout") | (_, "AccessLogs" | "EnvoyExtensions" | "IdleTimeout") => (1, 15),
+        (_, "FailoverPolicy" | "MutualTLSMode" | "Policy" | "SamenessGroup") => (1, 16),
+        _ if FIELDS_OF_1_8.split_whitespace().any(|known| known == name) => (1, 8),
+        _ => (2, 0),
+    }
+}
+
+/// Returns a field with a value that a version of Consul may not know.
+fn newer_field(parent: &str, value: &Json, version: ConsulVersion) -> Option<String> {
+    let fields = match value {
+        Json::Array(list) => return list.iter().find_map(|item| newer_field(parent, item, version)),
+        Json::Object(fields) => fields,
+        _ => return None,
+    };
+    fields.iter().filter(|(_, field)| !is_unset(field)).find_map(|(name, field)| match (parent, name.as_str()) {
+        // Users choose these names.
+        ("Failover" | "Subsets", _) => newer_field("*", field, version),
+        (_, "Config" | "Meta") => None,
+        _ => match version_with_field(parent, name) {
+            first if first > version => Some(name.clone()),
+            (1, 8) => newer_field(name, field, version),
+            _ => None,
+        },
+    })
+}
+
+fn is_unset(value: &Json) -> bool {
+    match value {
+        Json::Object(fields) => fields.values().all(is_unset),
+        Json::Array(list) => list.is_empty(),
+        _ => value.is_null() || *value == false || *value == 0 || *value == "" || *value == "0s",
+    }
+}
+
+/// Returns the description of an entry if a version of Consul would not apply all of it.
+fn lost_entry(entry: &ConfigEntry, version: ConsulVersion) -> Option<String> {
+    let description = format!("the config entry {} {:?}", entry.kind(), entry.name);
+    match first_version(entry.kind()) {
+        first if first > version => Some(description),
+        (1, 8) if entry.kind() != EntryKind::ServiceIntentions => {
+            let field = newer_field("", &serde_json::to_value(entry).ok()?, version)?;
+            Some(format!("{description} because of its field {field}"))
+        }
+        _ => None,
+    }
+}
+
 /// Returns the first version of Consul that enforces an entry of intentions.
 fn first_enforcing_version(entry: &ConfigEntry) -> io::Result<ConsulVersion> {
     fn needed(value: &Value) -> ConsulVersion {
@@ -95,8 +159,7 @@ fn first_enforcing_version(entry: &ConfigEntry) -> io::Result<ConsulVersion> {
 
 /// Returns descriptions of the data that a version of Consul cannot hold.
 pub(crate) fn losses(tables: &Tables, version: ConsulVersion) -> Vec<String> {
-    let newer = tables.config_entries.iter().filter(|entry| first_version(entry.kind()) > version);
-    let newer = newer.map(|entry| format!("the config entry {} {:?}", entry.kind(), entry.name));
+    let newer = tables.config_entries.iter().filter_map(|entry| lost_entry(entry, version));
     let counted = [
         (tables.expiries.len(), "the TTLs of keys, which would never expire"),
         (tables.peerings.len(), "peerings, which must be established again"),
@@ -192,7 +255,7 @@ fn write_mesh(
     } else {
         put(31, map([("Key", text("intention-format")), ("Value", text("config-entry"))]))?;
     }
-    let entries = tables.config_entries.iter().filter(|entry| first_version(entry.kind()) <= version);
+    let entries = tables.config_entries.iter().filter(|entry| lost_entry(entry, version).is_none());
     for entry in entries.filter(|entry| !is_old_format || entry.kind() != EntryKind::ServiceIntentions) {
         put(22, entry_record(entry)?)?;
     }
@@ -298,5 +361,25 @@ fn convert(value: &mut Value) {
             }
         }
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn fields_that_consul_would_ignore_are_found() {
+        let found = |entry: Json, minor| newer_field("", &entry, (1, minor));
+        let listener = json!({"Listeners": [{"Port": 1, "TLS": {"Enabled": true}}]});
+        assert_eq!(found(listener.clone(), 10).as_deref(), Some("TLS"));
+        assert_eq!(found(listener, 11), None);
+        assert_eq!(found(json!({"TLS": {"Enabled": true}, "TransparentProxy": {}}), 8), None);
+        assert_eq!(found(json!({"Failover": {"v1": {"Targets": [{}]}}}), 8).as_deref(), Some("Targets"));
+        assert_eq!(found(json!({"Redirect": {"Peer": "p"}}), 13).as_deref(), Some("Peer"));
+        assert_eq!(found(json!({"Subsets": {"Peer": {"Filter": "f"}}, "Config": {"Peer": 1}}), 8), None);
+        assert_eq!(found(json!({"AddedLater": 1}), 16).as_deref(), Some("AddedLater"));
     }
 }
