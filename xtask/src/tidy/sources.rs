@@ -66,8 +66,10 @@ fn check_text(file: &Path, text: &str) -> Vec<Violation> {
     if !text.starts_with("//!") && !text.starts_with("#!") {
         violations.push(format!("{path}: starts without a `//!` that says what it is"));
     }
+    // `cargo xtask test` runs the tests that are ignored for this reason.
+    let unexcused = text.replace("ignore = \"needs Consul in CONCORD_ORACLE\"", "");
     for (head, tail, reason) in BANNED {
-        if text.contains(&format!("{head}{tail}")) {
+        if unexcused.contains(&format!("{head}{tail}")) {
             violations.push(format!("{path}: `{head}{tail}`: {reason}"));
         }
     }

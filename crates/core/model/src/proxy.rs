@@ -285,8 +285,7 @@ impl NodeService {
 
     /// Returns the errors in the settings of a proxy or gateway, one sentence each. `has_sidecar` is true if the
     /// service defines a sidecar.
-    #[must_use]
-    pub fn mesh_problems(&self, has_sidecar: bool) -> Vec<String> {
+    pub(crate) fn settings_problems(&self, has_sidecar: bool) -> Vec<String> {
         let mut problems = Vec::new();
 
         if self.kind == ServiceKind::ConnectProxy {
@@ -295,7 +294,7 @@ impl NodeService {
         if self.is_gateway() {
             self.gateway_problems(&self.proxy, has_sidecar, &mut problems);
         }
-        problems.extend(crate::protection::proxy_refusal(&self.proxy));
+
         problems
     }
 

@@ -67,7 +67,6 @@ fn dump_acl(acl: &AclTables) -> Vec<Dumped> {
 }
 
 /// Returns the content of all tables. The patterns do not use `..`, so a new table has to be added.
-#[expect(clippy::too_many_lines, reason = "one line for each table")]
 fn dump(tables: &Tables) -> Vec<Dumped> {
     let Tables {
         index,

@@ -265,7 +265,7 @@ pub struct ExternalProcessor {
     /// Prefix of its metrics.
     #[serde(skip_serializing_if = "is_default")]
     pub stat_prefix: String,
-    /// Whether the route uses it.
+    /// Use of the processor on this route.
     #[serde(skip_serializing_if = "is_default")]
     pub mode: String,
     /// Settings for this route.

@@ -17,7 +17,7 @@ pub use extension::{Direction, Extension, ExtensionKind};
 
 use crate::entry::{Mesh, RequestNormalization};
 use crate::opaque::spellings;
-use crate::{EnvoyExtension, Json, MergedProxy, ProxySettings, ServiceKind};
+use crate::{EnvoyExtension, Json, MergedProxy, NodeService, ProxySettings, ServiceKind};
 
 /// Keys of a proxy's `Config` that replace the listener for callers or the cluster of the service.
 const INBOUND_OVERRIDES: [&str; 2] = ["envoy_public_listener_json", "envoy_local_cluster_json"];
@@ -33,6 +33,15 @@ fn first_set(config: &Json, names: &[&str]) -> Option<String> {
 
 fn refusal(field: &str) -> String {
     format!("{field} is not supported, and ignoring it could grant access or remove a limit; remove it")
+}
+
+impl NodeService {
+    /// Returns the errors in the settings of a proxy or gateway, including those that no proxy can enforce.
+    /// `has_sidecar` is true if the service defines a sidecar.
+    #[must_use]
+    pub fn mesh_problems(&self, has_sidecar: bool) -> Vec<String> {
+        self.settings_problems(has_sidecar).into_iter().chain(proxy_refusal(&self.proxy)).collect()
+    }
 }
 
 /// Returns the error for the settings of a proxy (`Proxy` of a registration) if no proxy can enforce them.

@@ -7,6 +7,7 @@ mod common;
 mod consistency;
 mod expiry;
 mod failure_limiter;
+mod filter_rows;
 mod leader;
 mod peering;
 mod permitted_reads;

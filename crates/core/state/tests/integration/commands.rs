@@ -217,7 +217,6 @@ fn transaction() -> Vec<TxnOp> {
     ]
 }
 
-#[expect(clippy::too_many_lines, reason = "one sample for each command")]
 fn samples() -> Vec<(&'static str, Command)> {
     let change = KvChange {
         verb: KvVerb::Cas,
