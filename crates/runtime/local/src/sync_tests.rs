@@ -310,10 +310,13 @@ async fn registering_does_not_wait_long_for_servers_that_do_not_answer() {
 #[tokio::test]
 async fn checks_of_a_configured_service_survive_reloads_and_restarts() {
     let dir = tempfile::tempdir().expect("a directory");
-    let check = |json| serde_json::from_str::<StandaloneCheckSpec>(json).expect("a test's own JSON");
+    let check = |name: &str, service: &str| StandaloneCheckSpec {
+        check: serde_json::from_value(serde_json::json!({"Name": name, "TTL": "1h"})).expect("a test's own JSON"),
+        service_id: service.into(),
+        ..StandaloneCheckSpec::default()
+    };
     let services = [service(r#"{"Name": "web", "Check": {"TTL": "1h"}}"#)];
-    let checks =
-        [check(r#"{"Name": "node", "TTL": "1h"}"#), check(r#"{"Name": "file", "ServiceID": "web", "TTL": "1h"}"#)];
+    let checks = [check("node", ""), check("file", "web")];
     let open = || LocalAgent::open(settings(), Some(dir.path()), &services, &checks, None);
     let states = |local: &LocalAgent| -> Vec<String> {
         local.with_registry(|it| it.checks().iter().map(|(id, entry)| format!("{id} {}", entry.check.status)).collect())
@@ -322,10 +325,7 @@ async fn checks_of_a_configured_service_survive_reloads_and_restarts() {
         ["_service_maintenance:web critical", "api passing", "file passing", "node passing", "service:web passing"];
 
     let mut local = open().await.expect("opens");
-    local
-        .register_check(&check(r#"{"Name": "api", "ServiceID": "web", "TTL": "1h"}"#), &anyone())
-        .await
-        .expect("valid");
+    local.register_check(&check("api", "web"), &anyone()).await.expect("valid");
     local.set_service_maintenance(&"web".into(), true, "", Token::default(), &anyone()).await.expect("set");
     for id in ["api", "file", "node", "service:web"] {
         local.update_ttl(&id.into(), "passing", "", &anyone()).await.expect("a TTL check");
